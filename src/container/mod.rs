@@ -69,7 +69,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer_config::{Config, HostEnv};
-use mqcontainer_env::{Env, MemoryGuard, Tasks};
+use mqcontainer_env::{ClusterId, Env, MemoryGuard, Tasks};
 use mqcontainer_observe::http::{BoundListener, Server};
 use mqcontainer_observe::recorder::ProcessMetrics;
 use mqcontainer_ports::access::Access;
@@ -219,8 +219,10 @@ impl Container {
     }
 }
 
-fn create_transport(config: &Config, tls: &ContainerTls) -> Arc<Transport> {
-    let transport = Transport::with_security(transport_limits(config), tls.remoting_security(config));
+fn create_transport(config: &Config, tls: &ContainerTls, env: &Env) -> Arc<Transport> {
+    let cluster_id = config.container.cluster_id.as_ref().map(|id| ClusterId::new(id, &env.clock));
+    let security = tls.remoting_security(config).with_cluster_id(cluster_id);
+    let transport = Transport::with_security(transport_limits(config), security);
     if config.restricts_proxy_headers() {
         transport.security.restrict_proxy_headers(&config.security.trusted_proxies);
     }
@@ -242,7 +244,7 @@ fn create_process_status(
 async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container, StartError> {
     let tls = ContainerTls::load(&config, &*env.disk)?;
     tls.watch(&config, env);
-    let transport = create_transport(&config, &tls);
+    let transport = create_transport(&config, &tls, env);
     let (port_table, config) = (PortTable::new(&transport, &env.tasks), Arc::new(config));
 
     let metrics = http::scrape::process_metrics(&config, env);
@@ -253,7 +255,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     let controller = start_controller(&config, env, &port_table, &access, &metrics).await?;
     let registrar = Registrar::for_container(&config.container, env, &transport).await;
     // TLS and authentication for the HA and Raft connections between replicas.
-    let link_security = tls.link_security(&config, env, access.audit().clone());
+    let link_security = tls.link_security(&config, env, &transport, access.audit().clone());
     let memory_guard = Arc::new(MemoryGuard::new(mqcontainer_config::memory_limit(&host_env).map(i64::unsigned_abs)));
     let shared = Arc::new(Shared {
         env: Env { memory: memory_guard, ..env.clone() },

@@ -10,7 +10,7 @@ use mqcontainer_env::{Disk, Env, HandshakeLimiter, TlsClient, TlsError, TlsFiles
 use mqcontainer_observe::catalogue as series;
 use mqcontainer_observe::exposition::{MetricsSource, to_sample};
 use mqcontainer_ports::access::AuditLog;
-use mqcontainer_remoting::TransportSecurity;
+use mqcontainer_remoting::{Transport, TransportSecurity};
 use mqcontainer_replication::link::security::LinkSecurity;
 
 /// The TLS servers and the TLS client that `[tls]` configures. The Proxy's ports are not included.
@@ -53,11 +53,20 @@ impl ContainerTls {
         TransportSecurity::new(Some((config.tls.mode, self.remoting_server.clone())), client)
     }
 
-    pub(super) fn link_security(&self, config: &Config, env: &Env, audit: AuditLog) -> LinkSecurity {
+    pub(super) fn link_security(
+        &self,
+        config: &Config,
+        env: &Env,
+        transport: &Transport,
+        audit: AuditLog,
+    ) -> LinkSecurity {
         let client = self.client.clone().filter(|_| config.tls.is_ha_enabled);
         let security =
             LinkSecurity::new(env, &config.security, Some((config.tls.ha_mode, self.link_server.clone())), client);
         security.set_audit_sink(move |record| audit.record(record));
+        if let Some(id) = transport.security.cluster_id() {
+            security.set_cluster_id(id);
+        }
         security
     }
 

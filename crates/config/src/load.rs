@@ -25,7 +25,9 @@ use super::name_servers::{container_with_name_servers, proxy_with_name_servers, 
 use super::properties::read_properties;
 use super::raw::{Document, RawEntry, RawTable, RawValue, read_toml};
 use super::reachability::warn_unreachable_brokers;
-use super::resolve::{Diagnostics, broker_default, container_default, namesrv_default, resolve};
+use super::resolve::{
+    Diagnostics, broker_default, check_default_cluster_id, container_default, namesrv_default, resolve,
+};
 use super::rules::{
     check_broker, check_broker_conflicts, check_client_networks, check_path_separator, check_process_ports,
     warn_broker, wildcard_address_error, wildcard_address_keys,
@@ -42,8 +44,9 @@ pub(super) const INCLUDE: &str = "include";
 const STANDALONE_BROKER_PORT: i64 = 10_911;
 
 /// The keys of `[container]` that may appear in a standalone broker's file.
-pub(super) const STANDALONE_BROKER_CONTAINER_KEYS: [&str; 9] = [
+pub(super) const STANDALONE_BROKER_CONTAINER_KEYS: [&str; 10] = [
     "bindAddress",
+    "cluster.id",
     "fetchNameSrvAddrByDnsLookup",
     "fetchNamesrvAddrInterval",
     "limits.connections",
@@ -348,6 +351,7 @@ fn build_process_config(
     };
     let mut values =
         resolve(Section::Container, location, entries, |key, _| container_default(key, host_env), diagnostics)?;
+    check_default_cluster_id(&values, &mut diagnostics.errors);
     memory_limit::scale_default_budgets(&mut values, host_env);
     if host_env.local_address.is_ipv6() && !values.is_set("bindAddress") {
         // The host has no IPv4 address, so listen on IPv6. With the IPv4 default, nothing would listen at the IPv6

@@ -314,8 +314,22 @@ pub(crate) fn container_default(key: &str, host_env: &HostEnv) -> Option<Value> 
             let threads = host_env.cores.clamp(1, 8);
             Some(Value::Int(i64::try_from(threads).unwrap_or(1)))
         }
+        "cluster.id" => (host_env.var)(CLUSTER_ID_VARIABLE).filter(|id| !id.is_empty()).map(Value::Text),
         "rocketmqHome" => (host_env.var)("ROCKETMQ_HOME").map(|home| Value::Path(home.into())),
         _ => address_server::computed_default(key, host_env),
+    }
+}
+
+/// The default of `cluster.id`. The Helm chart sets it, because older releases ignore a variable but refuse an unknown key.
+const CLUSTER_ID_VARIABLE: &str = "MQCONTAINER_CLUSTER_ID";
+
+/// Rejects an invalid `cluster.id` from the environment, because computed defaults are not validated.
+pub(crate) fn check_default_cluster_id(container: &Values, errors: &mut Errors) {
+    if let Some(Entry { value: Value::Text(id), .. }) = container.entries.get("cluster.id")
+        && Kind::Name.read(&RawValue::Text(id.clone())).is_none()
+    {
+        let (key, value) = (CLUSTER_ID_VARIABLE.to_owned(), format!("{id:?}"));
+        errors.0.push(Error::BadValue { place: None, key, value, expected: Kind::Name.describe() });
     }
 }
 

@@ -23,6 +23,7 @@ mod bucket;
 mod calendar;
 mod child_process;
 mod clock;
+mod cluster_id;
 mod disk;
 mod entropy;
 mod fd_usage;
@@ -64,6 +65,8 @@ pub use child_process::TemporaryDir;
 pub use child_process::{ChildPriority, ChildProcess, claim_port, raise_file_limit};
 pub use clock::sleep_or_pending;
 pub use clock::{Clock, SystemClock};
+#[doc(hidden)]
+pub use cluster_id::{ClusterId, OtherCluster};
 pub use disk::{
     DeviceId, DirEntry, Disk, DiskSpace, File, Freeing, Inodes, LockGuard, OpenMode, PoolId, SpacePool, Volume,
 };

@@ -419,6 +419,8 @@ families! {
         "Lookups of host names that failed. Connections then use the last known addresses.";
     DNS_FAILING_NAMES = "mqcontainer_dns_failing_names" Gauge Process []
         "Host names in use whose latest lookup failed or took more than a second. The log names them.";
+    CLUSTER_ID_REFUSALS = "mqcontainer_cluster_id_refusals_total" Counter Process []
+        "Connections that were closed because the other server has another cluster.id. The log names both ids.";
     LOG_SYNCS = "mqcontainer_log_syncs_total" Counter Process []
         "Disk syncs (fsync) for commit logs. One sync may cover several brokers on the same device.";
     RAFT_STREAMS = "mqcontainer_members_streams" Gauge Process []

@@ -29,6 +29,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Initial and maximum delay after a failed connection attempt; the delay doubles with each failure.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
+/// The delay after a connection has reached another cluster.
+const OTHER_CLUSTER_BACKOFF: Duration = Duration::from_secs(1);
+
 /// Maximum number of remembered addresses. Addresses come from the configuration and from routes, so normal use never
 /// reaches this limit.
 const PEERS_MAX: usize = 4096;
@@ -305,6 +308,12 @@ impl Client {
             return Ok(connection);
         }
         let now = self.shared.clock.monotonic();
+        // A server of another cluster accepts the connection, and refuses it only at the first request.
+        let closed = peer.connection.lock().take();
+        if let Some(error) = closed.and_then(|connection| connection.other_cluster()) {
+            let not_before = now + OTHER_CLUSTER_BACKOFF.min(self.backoff_max);
+            *backoff = ConnectBackoff { failures: 0, not_before, last_error: error.to_string() };
+        }
         if now < backoff.not_before {
             let wait = backoff.not_before - now;
             let millis = wait.as_micros().div_ceil(1_000);
@@ -436,6 +445,7 @@ impl Client {
             (&shared.transport, permit),
         )?;
         let connection = driver.connection().clone();
+        connection.announce_cluster_id();
         drop(shared.tasks.spawn(TaskKind::Connection, &shared.owner, driver.run()));
         Ok(connection)
     }

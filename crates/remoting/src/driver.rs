@@ -24,7 +24,7 @@ use mqcontainer_protocol::codes::response;
 use mqcontainer_protocol::command::{Command, FLAG_RESPONSE};
 use mqcontainer_protocol::frame::{FrameError, UnreadableFrame};
 
-use super::connection::{OutboxWork, ParkRequest};
+use super::connection::{OutboxWork, ParkRequest, Screening};
 use super::counters::add;
 use super::greeting::log_failed_handshake;
 use super::inbound::{DecodeError, Decoded, Inbound, ReadOutcome, Stage};
@@ -249,11 +249,18 @@ impl Driver {
                 }
             }
             match self.inbound.next() {
-                Ok(Decoded::Frame { command, length }) => {
+                Ok(Decoded::Frame { mut command, length }) => {
                     dispatched_count += 1;
                     self.count_frame();
-                    deliver(&self.connection, &*self.service, command, length, &mut forwarded);
+                    let screening = self.connection.screen(&mut command);
+                    if screening == Screening::Deliver {
+                        deliver(&self.connection, &*self.service, command, length, &mut forwarded);
+                    }
                     self.reservation.release();
+                    if screening == Screening::Refuse {
+                        // The next step finds the connection draining or closing, and reads no more.
+                        break ReadState::Progress;
+                    }
                 }
                 Ok(Decoded::Unreadable(frame)) => {
                     dispatched_count += 1;

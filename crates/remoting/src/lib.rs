@@ -12,7 +12,7 @@
 //!   open_set     checks the connections of a listener or client for timeouts, and closes them at shutdown
 //!   reservation  delays large requests until their service has memory for them
 //!   transport    limits and memory budgets of the whole process
-//!   security     TLS and trusted load balancers of the whole process
+//!   security     TLS, cluster id and trusted load balancers of the whole process
 //!   greeting     PROXY header and TLS handshake, on ports that also serve other protocols
 //! ```
 //!

@@ -1,11 +1,11 @@
-//! The process-wide security settings of connections: whether they use TLS, and which peers may send a PROXY protocol
-//! header, in which a load balancer reports the client's address.
+//! The process-wide security settings of connections: whether they use TLS, to which cluster their peers must belong, and
+//! which peers may send a PROXY protocol header, in which a load balancer reports the client's address.
 
 use std::net::IpAddr;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use mqcontainer_auth::AddressList;
-use mqcontainer_env::{TlsClient, TlsMode, TlsServer};
+use mqcontainer_env::{ClusterId, TlsClient, TlsMode, TlsServer};
 
 /// The security settings of a [`Transport`](super::Transport). By default there is no TLS, and every peer may send a
 /// PROXY header.
@@ -18,12 +18,25 @@ pub struct TransportSecurity {
     pub(crate) client: Option<TlsClient>,
     /// The load balancers whose PROXY headers are accepted. While it is unset, all peers are trusted.
     trusted_proxies: OnceLock<AddressList>,
+    cluster_id: Option<Arc<ClusterId>>,
 }
 
 impl TransportSecurity {
     /// Creates settings that trust the PROXY headers of all peers. `None` means plaintext in that direction.
     pub fn new(server: Option<(TlsMode, TlsServer)>, client: Option<TlsClient>) -> TransportSecurity {
-        TransportSecurity { server, client, trusted_proxies: OnceLock::new() }
+        TransportSecurity { server, client, trusted_proxies: OnceLock::new(), cluster_id: None }
+    }
+
+    /// Makes outgoing connections present `cluster_id`, and refuses the peers that present another one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_cluster_id(self, cluster_id: Option<Arc<ClusterId>>) -> TransportSecurity {
+        TransportSecurity { cluster_id, ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn cluster_id(&self) -> Option<&Arc<ClusterId>> {
+        self.cluster_id.as_ref()
     }
 
     /// From now on, ignores the PROXY headers of all peers except `trusted`. Only the first call has an effect.

@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use mqcontainer_env::mailbox::Sender;
 use mqcontainer_env::{AcceptedConnection, HandshakeLimiter, ListeningSocket, Stream, TaskKind, Tasks};
-use mqcontainer_protocol::raft::{GREETING, GREETING_BYTES};
+use mqcontainer_protocol::raft::{GREETING, GREETING_BYTES, Greeting};
 use mqcontainer_replication::link::security::{LinkKind, LinkSecurity};
 use tokio::io::AsyncReadExt;
 
 use super::HandoffSender;
 use super::actor::Event;
+use super::cluster_id;
 use super::stream::RemoteGreeting;
 
 /// Time limit for a new connection to send its first bytes. It must exceed 5 s, because a Java slave waits that long
@@ -113,6 +114,9 @@ async fn classify(stream: Stream, security: &LinkSecurity) -> io::Result<(Stream
     let mut stream = security.admit(connection, LinkKind::Raft).await?;
     let mut greeting = [0; GREETING_BYTES];
     stream.read_exact(&mut greeting).await?;
+    if let Some(id) = security.cluster_id().filter(|_| Greeting::offers_cluster_id(&greeting)) {
+        cluster_id::compare(&mut stream, id).await?;
+    }
     let greeting =
         RemoteGreeting::decode(&greeting).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
     Ok((stream, Some(greeting)))

@@ -19,6 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 
 use super::actor::Event;
+use super::cluster_id;
 use super::plan::{ContainerId, DialError, StreamId};
 
 /// Timeout for each step of dialing another container: connecting, securing the link and exchanging greetings.
@@ -103,9 +104,14 @@ async fn exchange_greetings(
     container_id: ContainerId,
     security: &LinkSecurity,
 ) -> io::Result<RemoteGreeting> {
-    security
-        .send_first_message(address, stream, &Greeting { container: container_id.0 }.encode_accepting_parcels())
-        .await?;
+    let mut greeting = Greeting { container: container_id.0 }.encode_accepting_parcels();
+    if security.cluster_id().is_some() {
+        Greeting::offer_cluster_id(&mut greeting);
+    }
+    security.send_first_message(address, stream, &greeting).await?;
+    if let Some(id) = security.cluster_id() {
+        cluster_id::compare_if_asked(stream, id).await?;
+    }
     let mut response = [0; GREETING_BYTES];
     stream.read_exact(&mut response).await?;
     RemoteGreeting::decode(&response).map_err(io::Error::other)

@@ -250,6 +250,8 @@ impl Scraper {
         }
         self.metrics.counter(&series::LOG_SYNCS, &[]).absolute(pool.sync_count());
         self.metrics.counter(&series::DNS_FAILURES, &[]).absolute(dns.failed_lookups);
+        let refusals = transport.security.cluster_id().map_or(0, |id| id.refusals());
+        self.metrics.counter(&series::CLUSTER_ID_REFUSALS, &[]).absolute(refusals);
     }
 
     /// Records the traffic between the members of DLedger groups.

@@ -13,7 +13,7 @@ use mqcontainer_config::{ClusterFile, Config, Security};
 use mqcontainer_env::{TlsClient, TlsMode};
 use mqcontainer_protocol::body::restart::{CredentialPair, PeerAccess, PeerPolicy, TlsPolicy};
 use mqcontainer_protocol::command::Command;
-use mqcontainer_remoting::{Client, Limits, Transport};
+use mqcontainer_remoting::{Client, Limits, Transport, TransportSecurity};
 
 use super::{Refusal, Reloader};
 use crate::container::CONTAINER_OWNER;
@@ -60,7 +60,9 @@ impl Reloader {
         peers.remove(&host.name);
 
         let tasks = env.tasks.child();
-        let transport = Transport::with_tls(Limits::default(), tls);
+        let cluster_id = self.shared.port_table.transport().security.cluster_id().cloned();
+        let transport =
+            Transport::with_security(Limits::default(), TransportSecurity::new(None, tls).with_cluster_id(cluster_id));
         let client = Client::new(&CONTAINER_OWNER.into(), &transport, Arc::clone(&env.clock), &tasks, None);
         let admin = AdminClient::over(client, Vec::new(), Arc::clone(&env.clock)).with_timeout(PEER_TIMEOUT);
         let results = join_all(Vec::from_iter(peers.values().map(|address| check_peer(&admin, address, file)))).await;

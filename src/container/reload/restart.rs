@@ -96,6 +96,7 @@ impl Reloader {
             return Err(Refusal::Unstartable(format!("{path} is not mqcontainer")));
         };
         let process = self.process_config();
+        check_cluster_id(&process, file)?;
         if !awaits_opening(plan) {
             self.run_trial(program, check_arguments(&process, file)).await?;
         }
@@ -133,6 +134,17 @@ impl Reloader {
 /// Returns whether the file turns off access control, and no reload has confirmed that yet. `check` fails until then.
 fn awaits_opening(plan: &Plan) -> bool {
     plan.steps.iter().any(|step| matches!(step.work, Work::PermitOpening(_)))
+}
+
+/// A container that restarted with another id would be refused by all that have not restarted yet.
+fn check_cluster_id(process: &Config, file: &Config) -> Result<(), Refusal> {
+    match (&process.container.cluster_id, &file.container.cluster_id) {
+        (Some(old), Some(new)) if old != new => Err(Refusal::Unstartable(format!(
+            "the servers with cluster.id {old} would refuse it as {new}; first remove the id and restart all containers, \
+             then add the new one"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 fn check_arguments(process: &Config, file: &Config) -> Vec<OsString> {

@@ -44,6 +44,8 @@ pub struct Container {
     pub limits: ContainerLimits,
     /// `[container.log]`, or `None` to log to stderr.
     pub log: Option<LogFile>,
+    /// `cluster.id`, or `None` if this container accepts the servers of any cluster.
+    pub cluster_id: Option<String>,
     /// `masters.rebalance_delay`, or `None` if masters are not rebalanced automatically.
     pub rebalance_delay: Option<Duration>,
     /// `masters.route_wait`: how long the routes of clients may name a former master.
@@ -89,6 +91,7 @@ impl Container {
                 size: values.number("log.size"),
                 files: values.number("log.files"),
             }),
+            cluster_id: values.entries.contains_key("cluster.id").then(|| values.text("cluster.id").to_owned()),
             rebalance_delay: Some(values.duration("masters.rebalance_delay")).filter(|delay| !delay.is_zero()),
             route_wait: values.duration("masters.route_wait"),
             values,

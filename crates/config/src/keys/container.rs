@@ -79,6 +79,13 @@ pub(super) const CONTAINER: &[Key] = &[
         "the ROCKETMQ_HOME environment variable, else none",
         "Reported to admin tools on request. No files are read from this directory.",
     ),
+    Key::with_derived_default(
+        "cluster.id",
+        Kind::Name,
+        "the MQCONTAINER_CLUSTER_ID environment variable, else none",
+        "Keeps separate clusters apart: two servers that both have an id refuse each other unless it is the same. Give \
+         the same id to all containers that share NameServers or Controllers.",
+    ),
     Key::new(
         "masters.rebalance_delay",
         millis(0, 86_400_000),

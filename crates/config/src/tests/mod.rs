@@ -3,6 +3,7 @@
 mod access;
 mod archive;
 mod cluster_file;
+mod cluster_id;
 mod conf_files;
 mod conflict_index;
 mod dledger;

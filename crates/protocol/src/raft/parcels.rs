@@ -31,6 +31,7 @@ const PARCELS_MAX: usize = 512;
 const FLAGS_AT: usize = 7;
 const ACCEPTS_PARCELS: u8 = 1;
 const ACCEPTS_PREFERENCES: u8 = 2;
+const OFFERS_CLUSTER_ID: u8 = 0x80;
 
 /// How far a member's disk has advanced. A disk whose state is below a mark that it once reached has been set back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -119,6 +120,18 @@ impl Greeting {
         let mut bytes = self.encode();
         bytes[FLAGS_AT] |= ACCEPTS_PARCELS | ACCEPTS_PREFERENCES;
         bytes
+    }
+
+    /// Marks an encoded handshake as that of a container which sends its cluster id on request.
+    #[doc(hidden)]
+    pub fn offer_cluster_id(bytes: &mut [u8; GREETING_BYTES]) {
+        bytes[FLAGS_AT] |= OFFERS_CLUSTER_ID;
+    }
+
+    /// Returns whether the sender of this handshake sends its cluster id on request.
+    #[doc(hidden)]
+    pub fn offers_cluster_id(bytes: &[u8; GREETING_BYTES]) -> bool {
+        bytes[FLAGS_AT] & OFFERS_CLUSTER_ID != 0
     }
 
     /// Returns whether the sender of this handshake accepts parcels.

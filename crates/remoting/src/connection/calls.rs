@@ -17,7 +17,6 @@ use parking_lot::MutexGuard;
 use super::forwarding::Caller;
 use super::{Connection, Outbox, wake_to_write};
 use crate::command_size::frame_length_upper_bound;
-use crate::outgoing::Outgoing;
 use crate::{CallError, CloseReason, PushError};
 
 /// Decides which requests the peer of a connection may receive.
@@ -60,8 +59,7 @@ impl Connection {
         let mut outbox = self.shared.outbox.lock();
         self.check_can_enqueue(&outbox, &command)?;
         command.opaque = outbox.next_opaque();
-        let is_throttled = false;
-        self.enqueue(&mut outbox, Outgoing::Built(command), is_throttled);
+        self.enqueue_request(&mut outbox, command);
         wake_to_write(outbox);
         Ok(())
     }
@@ -167,8 +165,7 @@ impl Connection {
         wake: Wake,
     ) {
         outbox.calls.insert(command.opaque, caller);
-        let is_throttled = false;
-        self.enqueue(&mut outbox, Outgoing::Built(command), is_throttled);
+        self.enqueue_request(&mut outbox, command);
         if wake == Wake::Now {
             wake_to_write(outbox);
         }

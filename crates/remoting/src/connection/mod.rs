@@ -9,6 +9,7 @@
 //! enough of the earlier responses (`ReadThrottle`).
 
 mod calls;
+mod cluster_id;
 mod exemptions;
 mod forwarding;
 mod local_client;
@@ -38,6 +39,8 @@ use super::transport::Transport;
 use super::{CallError, CloseReason, Counters};
 
 pub use calls::PushFilter;
+use cluster_id::IdExchange;
+pub(super) use cluster_id::Screening;
 use exemptions::Exemptions;
 use forwarding::Caller;
 pub use read_permit::{OutboundCharge, ReadPermit};
@@ -100,6 +103,7 @@ struct Outbox {
     /// The calls that await a response, by opaque (request id).
     calls: HashMap<i32, Caller>,
     next_opaque: i32,
+    id_exchange: IdExchange,
 }
 
 /// A parked connection task, and the events besides socket readiness that wake it.

@@ -17,7 +17,8 @@ use mqcontainer_auth::Credentials;
 use mqcontainer_auth::audit::{AuditRecord, AuditVerdict};
 use mqcontainer_config::{PortAccess, Security};
 use mqcontainer_env::{
-    Acceptor, ConnectionLimit, Env, HandshakeLimiter, ListeningSocket, Stream, TlsClient, TlsMode, TlsServer, WhenFull,
+    Acceptor, ClusterId, ConnectionLimit, Env, HandshakeLimiter, ListeningSocket, Stream, TlsClient, TlsMode,
+    TlsServer, WhenFull,
 };
 use mqcontainer_protocol::host_port::HostPort;
 use parking_lot::Mutex;
@@ -72,6 +73,7 @@ struct Shared {
     protected_peers: Mutex<BTreeSet<String>>,
     next_warning_at: Mutex<Duration>,
     audit: OnceLock<AuditSink>,
+    cluster_id: OnceLock<Arc<ClusterId>>,
 }
 
 /// An accepted connection after its TLS handshake and challenge, if it had any.
@@ -100,6 +102,7 @@ impl LinkSecurity {
             protected_peers: Mutex::default(),
             next_warning_at: Mutex::default(),
             audit: OnceLock::new(),
+            cluster_id: OnceLock::new(),
         }))
     }
 
@@ -112,6 +115,17 @@ impl LinkSecurity {
     /// Passes the records of refused links to `audit`. Only the first call has an effect.
     pub fn set_audit_sink(&self, audit: impl Fn(AuditRecord) + Send + Sync + 'static) {
         self.0.audit.get_or_init(|| Box::new(audit));
+    }
+
+    /// Makes links refuse the peers that have another cluster id. Only the first call has an effect.
+    pub fn set_cluster_id(&self, id: &Arc<ClusterId>) {
+        self.0.cluster_id.get_or_init(|| Arc::clone(id));
+    }
+
+    /// Returns the container's cluster id. Each kind of link compares it in its own handshake, because an older release
+    /// would not understand anything that came before that.
+    pub fn cluster_id(&self) -> Option<&ClusterId> {
+        self.0.cluster_id.get().map(Arc::as_ref)
     }
 
     /// Returns the acceptor for `port`, and the limiter that bounds the number of its pending handshakes and gives each
