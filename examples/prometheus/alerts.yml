@@ -3,25 +3,28 @@
 #
 # A rule leaves out what another one reports, so that one cause gives one alert. Keep the rules in one group and in this
 # order, because later ones read the results of earlier ones.
+#
+# The labels job, namespace and service tell separate clusters apart, which may have the same cluster and broker names.
+# Every "by" and "on" starts with them, so that a healthy cluster never hides the outage of another.
 groups:
   - name: mqcontainer
     rules:
       # The first three rules refer to themselves, to remember a container for as long as it cannot be scraped.
       - record: mqcontainer:host
         expr: >-
-          max by (job, instance, host_name) (mqcontainer_host_info)
-          or (mqcontainer:host and on (job, instance) up == 0)
-          or on (job, instance) group by (job, instance, host_name) (label_replace(up{job="mqcontainer",pod!=""}, "host_name", "$1", "pod", "(.*)"))
+          max by (job, namespace, service, instance, host_name) (mqcontainer_host_info)
+          or (mqcontainer:host and on (job, namespace, service, instance) up == 0)
+          or on (job, namespace, service, instance) group by (job, namespace, service, instance, host_name) (label_replace(up{job="mqcontainer",pod!=""}, "host_name", "$1", "pod", "(.*)"))
 
       - record: mqcontainer:maintenance
         expr: >-
-          max by (job, instance) (mqcontainer_maintenance)
-          or (mqcontainer:maintenance and on (job, instance) up == 0)
+          max by (job, namespace, service, instance) (mqcontainer_maintenance)
+          or (mqcontainer:maintenance and on (job, namespace, service, instance) up == 0)
 
       - record: mqcontainer:replica_up
         expr: >-
-          max by (job, instance, cluster, node_id, broker_id) (mqcontainer_broker_up)
-          or (0 * mqcontainer:replica_up and on (job, instance) up == 0)
+          max by (job, namespace, service, instance, cluster, node_id, broker_id) (mqcontainer_broker_up)
+          or (0 * mqcontainer:replica_up and on (job, namespace, service, instance) up == 0)
 
       - record: mqcontainer:replica_down
         expr: mqcontainer:replica_up == 0
@@ -31,24 +34,24 @@ groups:
       # keep its slaves connected.
       - record: mqcontainer:broker_unavailable
         expr: >-
-          group by (cluster, node_id) (mqcontainer:replica_up)
-          unless on (cluster, node_id) (mqcontainer_broker_up == 1 and mqcontainer_replicas_expected)
-          unless on (cluster, node_id) (
+          group by (job, namespace, service, cluster, node_id) (mqcontainer:replica_up)
+          unless on (job, namespace, service, cluster, node_id) (mqcontainer_broker_up == 1 and mqcontainer_replicas_expected)
+          unless on (job, namespace, service, cluster, node_id) (
             mqcontainer_following == 1
-            unless on (cluster, node_id) (mqcontainer_broker_up == 0 and last_over_time(mqcontainer_replicas_expected[1d]))
+            unless on (job, namespace, service, cluster, node_id) (mqcontainer_broker_up == 0 and last_over_time(mqcontainer_replicas_expected[1d]))
           )
 
       # The broker names whose replicas or scrape targets were all removed.
       - record: mqcontainer:broker_gone
         expr: >-
-          group by (cluster, node_id) (last_over_time(mqcontainer_broker_up[1d]))
-          unless on (cluster, node_id) mqcontainer:replica_up
+          group by (job, namespace, service, cluster, node_id) (last_over_time(mqcontainer_broker_up[1d]))
+          unless on (job, namespace, service, cluster, node_id) mqcontainer:replica_up
 
       # A process that is back before the next scrape never appears to be down.
       - record: mqcontainer:unplanned_restarts
         expr: >-
           changes(process_start_time_seconds{job="mqcontainer"}[15m]) >= 3
-          unless on (job, instance) max_over_time(mqcontainer_maintenance[15m]) == 1
+          unless on (job, namespace, service, instance) max_over_time(mqcontainer_maintenance[15m]) == 1
 
       # Releases before 0.1.4 export no level, so the default thresholds apply to them.
       - record: mqcontainer:disk_level
@@ -57,7 +60,7 @@ groups:
           or (mqcontainer_disk_used_ratio > bool 0.75) + (mqcontainer_disk_used_ratio > bool 0.85) + (mqcontainer_disk_used_ratio > bool 0.9)
 
       - alert: DiskNearlyFull
-        expr: max by (job, instance) (mqcontainer:disk_level) >= 2
+        expr: max by (job, namespace, service, instance) (mqcontainer:disk_level) >= 2
         for: 5m
         labels:
           severity: critical
@@ -79,8 +82,8 @@ groups:
 
       - alert: DiskFilling
         expr: >-
-          max by (job, instance) (mqcontainer:disk_level) == 1
-          unless on (job, instance) ALERTS{alertname="BrokerAboveDiskShare"}
+          max by (job, namespace, service, instance) (mqcontainer:disk_level) == 1
+          unless on (job, namespace, service, instance) ALERTS{alertname="BrokerAboveDiskShare"}
         for: 15m
         labels:
           severity: warning
@@ -91,7 +94,7 @@ groups:
             has a disk above diskMaxUsedSpaceRatio; add space before its brokers delete unexpired messages
 
       - alert: StoreAtMaxSize
-        expr: count by (cluster, node_id) (mqcontainer_store_used_bytes >= mqcontainer_store_max_bytes)
+        expr: count by (job, namespace, service, cluster, node_id) (mqcontainer_store_used_bytes >= mqcontainer_store_max_bytes)
         for: 15m
         labels:
           severity: critical
@@ -100,13 +103,13 @@ groups:
 
       - alert: BrokerDown
         expr: >-
-          count by (cluster) (
+          count by (job, namespace, service, cluster) (
             mqcontainer:broker_unavailable
-            unless on (cluster, node_id) (
+            unless on (job, namespace, service, cluster, node_id) (
               mqcontainer:disk_level == 3 and mqcontainer_replicas_expected
-              and on (job, instance) ALERTS{alertname="DiskNearlyFull", alertstate="firing"}
+              and on (job, namespace, service, instance) ALERTS{alertname="DiskNearlyFull", alertstate="firing"}
             )
-            unless on (cluster, node_id) ALERTS{alertname="StoreAtMaxSize", alertstate="firing"}
+            unless on (job, namespace, service, cluster, node_id) ALERTS{alertname="StoreAtMaxSize", alertstate="firing"}
           )
         for: 1m
         labels:
@@ -114,30 +117,32 @@ groups:
         annotations:
           summary: >-
             Clients cannot send to these brokers of {{ $labels.cluster }}:
-            {{- range printf "mqcontainer:broker_unavailable{cluster=%q}" $labels.cluster | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}.
-            {{- range printf "up == 0 and on (job, instance) mqcontainer:replica_up{cluster=%q}" $labels.cluster | query | sortByLabel "instance" }}
+            {{- $scope := printf "job=%q,namespace=%q,service=%q" $labels.job $labels.namespace $labels.service }}
+            {{- range printf "mqcontainer:broker_unavailable{%s,cluster=%q}" $scope $labels.cluster | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}.
+            {{- range printf "up == 0 and on (job, namespace, service, instance) mqcontainer:replica_up{%s,cluster=%q}" $scope $labels.cluster | query | sortByLabel "instance" }}
             {{ range printf "mqcontainer:host{instance=%q}" .Labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ .Labels.instance }} is down.
             {{- end }} Run mqcontainer status
 
       # A single broker keeps its label node_id, so that a silence for it hides no other.
       - alert: BrokerGone
         expr: >-
-          count by (cluster) (mqcontainer:broker_gone) > 1
-          or on (cluster) mqcontainer:broker_gone
+          count by (job, namespace, service, cluster) (mqcontainer:broker_gone) > 1
+          or on (job, namespace, service, cluster) mqcontainer:broker_gone
         for: 2m
         labels:
           severity: critical
         annotations:
           summary: >-
             These brokers have disappeared from {{ $labels.cluster }}:
-            {{- range printf "mqcontainer:broker_gone{cluster=%q}" $labels.cluster | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}.
+            {{- $scope := printf "job=%q,namespace=%q,service=%q" $labels.job $labels.namespace $labels.service }}
+            {{- range printf "mqcontainer:broker_gone{%s,cluster=%q}" $scope $labels.cluster | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}.
             The alert resolves after a day; silence it if they were removed on purpose
 
       - alert: NoProxy
         expr: >-
-          group by (job, cluster) (last_over_time(rocketmq_proxy_up[1d]) and on (job, instance) up == 0)
-          unless on (job, cluster) rocketmq_proxy_up
-          unless on (cluster) mqcontainer:broker_unavailable
+          group by (job, namespace, service, cluster) (last_over_time(rocketmq_proxy_up[1d]) and on (job, namespace, service, instance) up == 0)
+          unless on (job, namespace, service, cluster) rocketmq_proxy_up
+          unless on (job, namespace, service, cluster) mqcontainer:broker_unavailable
         for: 1m
         labels:
           severity: critical
@@ -147,8 +152,8 @@ groups:
       # The next two rules leave out a host whose cluster has BrokerDown, because it then misses servers that are down.
       - alert: HostCutOff
         expr: >-
-          max by (job, instance) (mqcontainer_host_cut_off) == 1
-          unless on (job, instance) (mqcontainer:replica_up and on (cluster) ALERTS{alertname="BrokerDown"})
+          max by (job, namespace, service, instance) (mqcontainer_host_cut_off) == 1
+          unless on (job, namespace, service, instance) (mqcontainer:replica_up and on (job, namespace, service, cluster) ALERTS{alertname="BrokerDown"})
         for: 1m
         labels:
           severity: critical
@@ -160,8 +165,8 @@ groups:
 
       - alert: MastersUnreachable
         expr: >-
-          max by (job, instance) (mqcontainer_unreachable_masters > 0 or mqcontainer_unlisted_masters > 0)
-          unless on (job, instance) (mqcontainer:replica_up and on (cluster) ALERTS{alertname="BrokerDown"})
+          max by (job, namespace, service, instance) (mqcontainer_unreachable_masters > 0 or mqcontainer_unlisted_masters > 0)
+          unless on (job, namespace, service, instance) (mqcontainer:replica_up and on (job, namespace, service, cluster) ALERTS{alertname="BrokerDown"})
         for: 1m
         labels:
           severity: critical
@@ -175,7 +180,7 @@ groups:
       - alert: ContainerRestarting
         expr: >-
           mqcontainer:unplanned_restarts
-          and on (job, instance) last_over_time(mqcontainer_replicas_expected[5m])
+          and on (job, namespace, service, instance) last_over_time(mqcontainer_replicas_expected[5m])
         labels:
           severity: critical
           host_name: *host_name
@@ -187,7 +192,7 @@ groups:
       - alert: ContainerRestarting
         expr: >-
           mqcontainer:unplanned_restarts
-          unless on (job, instance) last_over_time(mqcontainer_replicas_expected[5m])
+          unless on (job, namespace, service, instance) last_over_time(mqcontainer_replicas_expected[5m])
         labels:
           severity: warning
           host_name: *host_name
@@ -195,7 +200,7 @@ groups:
 
       - alert: BrokerRestarting
         expr: >-
-          count by (job, instance) (
+          count by (job, namespace, service, instance) (
             changes(mqcontainer_broker_restarts_total[15m]) >= 3 and last_over_time(mqcontainer_replicas_expected[5m])
           )
         labels:
@@ -208,8 +213,8 @@ groups:
 
       - alert: BrokerRestarting
         expr: >-
-          count by (job, instance) (changes(mqcontainer_broker_restarts_total[15m]) >= 3 unless on (cluster, node_id) mqcontainer:broker_unavailable)
-          unless on (job, instance) ALERTS{alertname="BrokerRestarting", severity="critical"}
+          count by (job, namespace, service, instance) (changes(mqcontainer_broker_restarts_total[15m]) >= 3 unless on (job, namespace, service, cluster, node_id) mqcontainer:broker_unavailable)
+          unless on (job, namespace, service, instance) ALERTS{alertname="BrokerRestarting", severity="critical"}
         labels:
           severity: warning
           host_name: *host_name
@@ -218,8 +223,8 @@ groups:
       # This covers an outage that began while Prometheus was not running.
       - alert: ContainerGone
         expr: >-
-          max by (job) (up{job="mqcontainer"}) == 0
-          unless on (job) mqcontainer:replica_up
+          max by (job, namespace, service) (up{job="mqcontainer"}) == 0
+          unless on (job, namespace, service) mqcontainer:replica_up
         for: 1m
         labels:
           severity: critical
@@ -229,9 +234,9 @@ groups:
       - alert: ContainerGone
         expr: >-
           up{job="mqcontainer"} == 0
-          and on (job) up == 1
-          unless on (job, instance) (mqcontainer:maintenance == 1 or mqcontainer:unplanned_restarts)
-          unless on (job, instance) (mqcontainer:replica_down and on (cluster, node_id) mqcontainer:broker_unavailable)
+          and on (job, namespace, service) up == 1
+          unless on (job, namespace, service, instance) (mqcontainer:maintenance == 1 or mqcontainer:unplanned_restarts)
+          unless on (job, namespace, service, instance) (mqcontainer:replica_down and on (job, namespace, service, cluster, node_id) mqcontainer:broker_unavailable)
         for: 1m
         labels:
           severity: warning
@@ -254,8 +259,8 @@ groups:
 
       - alert: ReplicaDown
         expr: >-
-          count by (job, instance) (mqcontainer_broker_up == 0 unless on (cluster, node_id) mqcontainer:broker_unavailable)
-          unless on (job, instance) (mqcontainer_maintenance == 1 or ALERTS{alertname=~"BrokerRestarting|ContainerRestarting"})
+          count by (job, namespace, service, instance) (mqcontainer_broker_up == 0 unless on (job, namespace, service, cluster, node_id) mqcontainer:broker_unavailable)
+          unless on (job, namespace, service, instance) (mqcontainer_maintenance == 1 or ALERTS{alertname=~"BrokerRestarting|ContainerRestarting"})
         for: 5m
         labels:
           severity: warning
@@ -270,11 +275,11 @@ groups:
       # Replicas that are down or have a full disk are reported above.
       - alert: ReplicaBehind
         expr: >-
-          count by (cluster) (
+          count by (job, namespace, service, cluster) (
             mqcontainer_replicas_in_sync < mqcontainer_replicas_expected
             unless mqcontainer_replicas_expected - mqcontainer_replicas_in_sync
-              <= on (cluster, node_id) group_left () count by (cluster, node_id) (mqcontainer:replica_down or on (job, instance, node_id, broker_id) mqcontainer:disk_level == 3)
-            unless on (cluster, node_id) mqcontainer:broker_unavailable
+              <= on (job, namespace, service, cluster, node_id) group_left () count by (job, namespace, service, cluster, node_id) (mqcontainer:replica_down or on (job, namespace, service, instance, node_id, broker_id) mqcontainer:disk_level == 3)
+            unless on (job, namespace, service, cluster, node_id) mqcontainer:broker_unavailable
           )
         for: 5m
         labels:
@@ -282,11 +287,12 @@ groups:
         annotations:
           summary: >-
             These brokers of {{ $labels.cluster }} have too few in-sync replicas:
-            {{- range printf "count by (node_id) (mqcontainer_replicas_in_sync{cluster=%q} < mqcontainer_replicas_expected)" $labels.cluster | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}.
+            {{- $scope := printf "job=%q,namespace=%q,service=%q" $labels.job $labels.namespace $labels.service }}
+            {{- range printf "count by (node_id) (mqcontainer_replicas_in_sync{%s,cluster=%q} < mqcontainer_replicas_expected)" $scope $labels.cluster | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}.
             mqcontainer status shows which ones lag
 
       - alert: ControllerUnreachable
-        expr: count by (cluster) (mqcontainer_controller_reachable == 0 unless on (cluster, node_id) mqcontainer:broker_unavailable)
+        expr: count by (job, namespace, service, cluster) (mqcontainer_controller_reachable == 0 unless on (job, namespace, service, cluster, node_id) mqcontainer:broker_unavailable)
         for: 1m
         labels:
           severity: warning
@@ -294,46 +300,49 @@ groups:
           summary: "Brokers of {{ $labels.cluster }} reach no Controller that leads, so no failover is possible; run mqcontainer status"
 
       - alert: NoNameServer
-        expr: count by (job) (max by (job, instance) (mqcontainer_nameserver_reachable) == 0)
+        expr: count by (job, namespace, service) (max by (job, namespace, service, instance) (mqcontainer_nameserver_reachable) == 0)
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: >-
             These containers reach no NameServer, so new clients cannot find their brokers:
-            {{- range printf "max by (instance) (mqcontainer_nameserver_reachable{job=%q}) == 0" $labels.job | query | sortByLabel "instance" }} {{ .Labels.instance }}{{ end }}
+            {{- $scope := printf "job=%q,namespace=%q,service=%q" $labels.job $labels.namespace $labels.service }}
+            {{- range printf "max by (instance) (mqcontainer_nameserver_reachable{%s}) == 0" $scope | query | sortByLabel "instance" }} {{ .Labels.instance }}{{ end }}
 
       # A container of the same cluster that is down has probably taken the NameServer with it.
       - alert: NameServerUnreachable
         expr: >-
-          count by (job, nameserver) (mqcontainer_nameserver_reachable == 0 and on (job, instance) mqcontainer_nameserver_reachable == 1)
-          unless on (job, nameserver) (last_over_time(mqcontainer_nameserver_registered_brokers[1d]) and on (job, instance) up == 0)
+          count by (job, namespace, service, nameserver) (mqcontainer_nameserver_reachable == 0 and on (job, namespace, service, instance) mqcontainer_nameserver_reachable == 1)
+          unless on (job, namespace, service, nameserver) (last_over_time(mqcontainer_nameserver_registered_brokers[1d]) and on (job, namespace, service, instance) up == 0)
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: >-
             The NameServer {{ $labels.nameserver }} cannot be reached from
-            {{- range printf "mqcontainer_nameserver_reachable{nameserver=%q} == 0" $labels.nameserver | query | sortByLabel "instance" }} {{ .Labels.instance }}{{ end }}
+            {{- $scope := printf "job=%q,namespace=%q,service=%q" $labels.job $labels.namespace $labels.service }}
+            {{- range printf "mqcontainer_nameserver_reachable{%s,nameserver=%q} == 0" $scope $labels.nameserver | query | sortByLabel "instance" }} {{ .Labels.instance }}{{ end }}
 
       - alert: BrokersNotRegistered
-        expr: count by (job) (mqcontainer_nameserver_registered_brokers == 0 and mqcontainer_nameserver_reachable == 1 and on (job, instance) mqcontainer_broker_up == 1)
+        expr: count by (job, namespace, service) (mqcontainer_nameserver_registered_brokers == 0 and mqcontainer_nameserver_reachable == 1 and on (job, namespace, service, instance) mqcontainer_broker_up == 1)
         for: 5m
         labels:
           severity: critical
         annotations:
           summary: >-
             A NameServer responds, but has registered no broker of these containers, whose logs give the reason:
-            {{- range printf "count by (instance) (mqcontainer_nameserver_registered_brokers{job=%q} == 0 and mqcontainer_nameserver_reachable == 1 and on (instance) mqcontainer_broker_up == 1)" $labels.job | query | sortByLabel "instance" }} {{ .Labels.instance }}{{ end }}
+            {{- $scope := printf "job=%q,namespace=%q,service=%q" $labels.job $labels.namespace $labels.service }}
+            {{- range printf "count by (instance) (mqcontainer_nameserver_registered_brokers{%s} == 0 and mqcontainer_nameserver_reachable == 1 and on (instance) mqcontainer_broker_up == 1)" $scope | query | sortByLabel "instance" }} {{ .Labels.instance }}{{ end }}
 
       # One invalid message is enough for this alert. It leaves out the sends that an outage or a failover rejects.
       - alert: SendsFailing
         expr: >-
-          count by (cluster, reason) (
+          count by (job, namespace, service, cluster, reason) (
             increase(mqcontainer_sends_refused_total[5m]) > 0
             unless (
               mqcontainer_sends_refused_total{reason="not_available"}
-              and on (cluster, node_id) last_over_time(mqcontainer:replica_down[6m])
+              and on (job, namespace, service, cluster, node_id) last_over_time(mqcontainer:replica_down[6m])
             )
           )
         for: 1m
@@ -344,7 +353,7 @@ groups:
 
       # The largest user is left out of the labels, so that the alert keeps firing when it changes.
       - alert: SharedResourceExhausted
-        expr: count by (job, instance, resource) (mqcontainer_resource_exhausted == 1)
+        expr: count by (job, namespace, service, instance, resource) (mqcontainer_resource_exhausted == 1)
         for: 5m
         labels:
           severity: warning
@@ -359,7 +368,7 @@ groups:
             mqcontainer top sharing shows who waits
 
       - alert: FilesDamaged
-        expr: count by (job, instance) (mqcontainer_store_damaged_files > 0)
+        expr: count by (job, namespace, service, instance) (mqcontainer_store_damaged_files > 0)
         for: 1m
         labels:
           severity: critical
@@ -371,7 +380,7 @@ groups:
 
       # The causes of the next four alerts outlast a restart. "mqcontainer broker clear-findings" ends them.
       - alert: RecordsDamaged
-        expr: max by (cluster, node_id, broker_id, instance) (mqcontainer_store_damaged_ranges) > 0
+        expr: max by (job, namespace, service, cluster, node_id, broker_id, instance) (mqcontainer_store_damaged_ranges) > 0
         for: 1m
         labels:
           severity: critical
@@ -388,7 +397,7 @@ groups:
           summary: "{{ $labels.node_id }} on {{ $labels.instance }} has repaired damaged records; check its disk, run mqcontainer broker verify {{ $labels.node_id }}, then mqcontainer broker clear-findings {{ $labels.node_id }}"
 
       - alert: MessagesQuarantined
-        expr: count by (job, instance) (mqcontainer_store_quarantined_messages > 0)
+        expr: count by (job, namespace, service, instance) (mqcontainer_store_quarantined_messages > 0)
         labels:
           severity: critical
           host_name: *host_name
@@ -400,7 +409,7 @@ groups:
             {{- range printf "count by (node_id) (mqcontainer_store_quarantined_messages{instance=%q} > 0)" $labels.instance | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}
 
       - alert: UnexpiredFilesDeleted
-        expr: count by (job, instance) (mqcontainer_store_unexpired_files_deleted > 0)
+        expr: count by (job, namespace, service, instance) (mqcontainer_store_unexpired_files_deleted > 0)
         labels:
           severity: critical
           host_name: *host_name
@@ -412,14 +421,15 @@ groups:
             {{- range printf "count by (node_id) (mqcontainer_store_unexpired_files_deleted{instance=%q} > 0)" $labels.instance | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}
 
       - alert: LagGrowing
-        expr: count by (cluster, consumer_group) (max by (cluster, node_id, consumer_group, topic) (delta(rocketmq_consumer_lag_messages[10m])) >= 0 and max by (cluster, node_id, consumer_group, topic) (rocketmq_consumer_lag_messages) > 1000)
+        expr: count by (job, namespace, service, cluster, consumer_group) (max by (job, namespace, service, cluster, node_id, consumer_group, topic) (delta(rocketmq_consumer_lag_messages[10m])) >= 0 and max by (job, namespace, service, cluster, node_id, consumer_group, topic) (rocketmq_consumer_lag_messages) > 1000)
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: >-
             {{ $labels.consumer_group }} lags and is not catching up
-            {{- $group := printf "{cluster=%q,consumer_group=%q}" $labels.cluster $labels.consumer_group }}
+            {{- $scope := printf "job=%q,namespace=%q,service=%q" $labels.job $labels.namespace $labels.service }}
+            {{- $group := printf "{%s,cluster=%q,consumer_group=%q}" $scope $labels.cluster $labels.consumer_group }}
             {{- if printf "mqcontainer_consumer_paused%s == 1" $group | query }}; the group is paused
             {{- else if printf "mqcontainer_consumer_max_rate%s" $group | query }}; the group has a maximum rate
             {{- end }}
@@ -428,10 +438,10 @@ groups:
       # resent.
       - alert: MessagesWaiting
         expr: >-
-          max by (cluster, consumer_group) (
-            rocketmq_consumer_lag_latency_milliseconds{is_system="false",consumer_group!="TOOLS_CONSUMER"} / 1000 > 10 * 60 unless on (cluster, node_id, consumer_group) mqcontainer_consumer_paused == 1
+          max by (job, namespace, service, cluster, consumer_group) (
+            rocketmq_consumer_lag_latency_milliseconds{is_system="false",consumer_group!="TOOLS_CONSUMER"} / 1000 > 10 * 60 unless on (job, namespace, service, cluster, node_id, consumer_group) mqcontainer_consumer_paused == 1
           )
-          unless on (cluster, consumer_group) ALERTS{alertname="LagGrowing", alertstate="firing"}
+          unless on (job, namespace, service, cluster, consumer_group) ALERTS{alertname="LagGrowing", alertstate="firing"}
         for: 5m
         labels:
           severity: warning
@@ -439,7 +449,7 @@ groups:
           summary: "A message has waited {{ $value | humanizeDuration }} for {{ $labels.consumer_group }}; check its consumers, delete the group if it is unused, or remove a topic that it no longer reads with mqcontainer group forget-topic"
 
       - alert: DeadLettersGrowing
-        expr: sum by (cluster, consumer_group) (increase(rocketmq_send_to_dlq_messages_total[1h])) >= 10 and sum by (cluster, consumer_group) (increase(rocketmq_send_to_dlq_messages_total[15m])) > 0
+        expr: sum by (job, namespace, service, cluster, consumer_group) (increase(rocketmq_send_to_dlq_messages_total[1h])) >= 10 and sum by (job, namespace, service, cluster, consumer_group) (increase(rocketmq_send_to_dlq_messages_total[15m])) > 0
         for: 1m
         labels:
           severity: warning
@@ -447,7 +457,7 @@ groups:
           summary: "Messages of {{ $labels.consumer_group }} in {{ $labels.cluster }} keep becoming dead letters; fix its consumers, then run mqcontainer dlq resend {{ $labels.consumer_group }}"
 
       - alert: GroupPaused
-        expr: max by (cluster, consumer_group) (mqcontainer_consumer_paused) == 1
+        expr: max by (job, namespace, service, cluster, consumer_group) (mqcontainer_consumer_paused) == 1
         for: 1h
         labels:
           severity: warning
@@ -455,7 +465,7 @@ groups:
           summary: "{{ $labels.consumer_group }} is paused, and retention continues to delete its messages; mqcontainer group resume ends the pause"
 
       - alert: BrokerReadOnly
-        expr: count by (cluster, node_id) (rocketmq_broker_permission == 4)
+        expr: count by (job, namespace, service, cluster, node_id) (rocketmq_broker_permission == 4)
         for: 1h
         labels:
           severity: warning
@@ -465,7 +475,7 @@ groups:
       # Every container reports the next two gauges, at different times. With the minimum, the first to see a repair
       # resolves the alert.
       - alert: BrokerDrained
-        expr: min by (cluster, node_id) (mqcontainer_cluster_broker_drained) == 1 unless max by (cluster, node_id) (rocketmq_broker_permission) == 4
+        expr: min by (job, namespace, service, cluster, node_id) (mqcontainer_cluster_broker_drained) == 1 unless max by (job, namespace, service, cluster, node_id) (rocketmq_broker_permission) == 4
         for: 1h
         labels:
           severity: warning
@@ -473,7 +483,7 @@ groups:
           summary: "{{ $labels.node_id }} is drained, so producers avoid it; remove it, or run mqcontainer broker resume"
 
       - alert: DefinitionsDiffer
-        expr: min by (cluster) (mqcontainer_cluster_differing_definitions) > 0
+        expr: min by (job, namespace, service, cluster) (mqcontainer_cluster_differing_definitions) > 0
         for: 15m
         labels:
           severity: warning
@@ -481,7 +491,7 @@ groups:
           summary: "Definitions differ between the brokers of {{ $labels.cluster }}; mqcontainer doctor lists them"
 
       - alert: ConnectionsRefused
-        expr: count by (job, instance) (increase(mqcontainer_connections_refused_total[5m]) > 0)
+        expr: count by (job, namespace, service, instance) (increase(mqcontainer_connections_refused_total[5m]) > 0)
         for: 1m
         labels:
           severity: critical
@@ -490,6 +500,17 @@ groups:
           summary: >-
             {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
             refuses new clients; raise limits.connections and the limit of open files
+
+      - alert: OtherClusterRefused
+        expr: count by (job, namespace, service, instance) (increase(mqcontainer_cluster_id_refusals_total[5m]) > 0)
+        for: 10m
+        labels:
+          severity: warning
+          host_name: *host_name
+        annotations:
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            keeps meeting servers with another cluster.id; its log names their addresses and ids
 
       - alert: CertificateExpiring
         expr: mqcontainer_tls_certificate_expiry_timestamp_seconds - time() < 30 * 86400
@@ -501,7 +522,7 @@ groups:
           summary: "A certificate in {{ $labels.file }} on {{ $labels.instance }} expires within 30 days"
 
       - alert: ArchiveFailing
-        expr: count by (cluster) (mqcontainer_archive_failing == 1)
+        expr: count by (job, namespace, service, cluster) (mqcontainer_archive_failing == 1)
         for: 5m
         labels:
           severity: critical
@@ -509,7 +530,7 @@ groups:
           summary: "Archives of {{ $labels.cluster }} are failing, so disks fill up and archived messages may be unreadable; mqcontainer status gives the reason"
 
       - alert: ArchiveDamaged
-        expr: count by (cluster, node_id) (mqcontainer_archive_damaged_objects > 0)
+        expr: count by (job, namespace, service, cluster, node_id) (mqcontainer_archive_damaged_objects > 0)
         for: 1m
         labels:
           severity: critical
@@ -517,7 +538,7 @@ groups:
           summary: "Objects in the archive of {{ $labels.node_id }} are missing or corrupt; mqcontainer archive verify lists them"
 
       - alert: ArchiveDroppedMessages
-        expr: count by (job, instance) (increase(mqcontainer_archive_dropped_files_total[1h]) > 0)
+        expr: count by (job, namespace, service, instance) (increase(mqcontainer_archive_dropped_files_total[1h]) > 0)
         labels:
           severity: critical
           host_name: *host_name
@@ -529,18 +550,19 @@ groups:
 
       # A quiet broker's messages are already old when their file becomes due, so only a backlog that lasts is a problem.
       - alert: ArchiveBehind
-        expr: count by (cluster) (mqcontainer_archive_oldest_unarchived_age_seconds > 3600) unless on (cluster) ALERTS{alertname="ArchiveFailing", alertstate="firing"}
+        expr: count by (job, namespace, service, cluster) (mqcontainer_archive_oldest_unarchived_age_seconds > 3600) unless on (job, namespace, service, cluster) ALERTS{alertname="ArchiveFailing", alertstate="firing"}
         for: 30m
         labels:
           severity: warning
         annotations:
           summary: >-
             These brokers are behind with archiving, so their disks fill up:
-            {{- range printf "count by (node_id) (mqcontainer_archive_oldest_unarchived_age_seconds{cluster=%q} > 3600)" $labels.cluster | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}.
+            {{- $scope := printf "job=%q,namespace=%q,service=%q" $labels.job $labels.namespace $labels.service }}
+            {{- range printf "count by (node_id) (mqcontainer_archive_oldest_unarchived_age_seconds{%s,cluster=%q} > 3600)" $scope $labels.cluster | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}.
             Check the errors and the throughput of the archive
 
       - alert: ArchiveIncomplete
-        expr: count by (job, instance) (mqcontainer_archive_incomplete == 1)
+        expr: count by (job, namespace, service, instance) (mqcontainer_archive_incomplete == 1)
         for: 1h
         labels:
           severity: warning

@@ -369,7 +369,7 @@ tests:
       - alertname: BrokerDown
         eval_time: 30m
         exp_alerts:
-          - exp_labels: { cluster: c, severity: critical }
+          - exp_labels: { job: mqcontainer, cluster: c, severity: critical }
             exp_annotations:
               summary: "Clients cannot send to these brokers of c: a. Host one at h1 is down. Run mqcontainer status"
     promql_expr_test:
@@ -484,3 +484,89 @@ tests:
         exp_samples:
           - { labels: '{host_name="h1"}', value: 1 }
           - { labels: '{host_name="h2"}', value: 1 }
+
+  # The healthy clusters differ from the failing one in one label each, and otherwise even share its addresses.
+  - name: a healthy cluster does not hide the outage of another
+    interval: 1m
+    input_series:
+      - { series: 'up{job="mqcontainer",namespace="prod",service="mq",instance="h1"}', values: 1x5 0x20 }
+      - { series: 'mqcontainer_broker_up{job="mqcontainer",namespace="prod",service="mq",instance="h1",cluster="c",node_id="a"}', values: 1x5 stale }
+      - { series: 'mqcontainer_replicas_expected{job="mqcontainer",namespace="prod",service="mq",instance="h1",cluster="c",node_id="a"}', values: 0x5 stale }
+      - { series: 'up{job="mqcontainer",namespace="staging",service="mq",instance="h1"}', values: 1x25 }
+      - { series: 'mqcontainer_broker_up{job="mqcontainer",namespace="staging",service="mq",instance="h1",cluster="c",node_id="a"}', values: 1x25 }
+      - { series: 'mqcontainer_replicas_expected{job="mqcontainer",namespace="staging",service="mq",instance="h1",cluster="c",node_id="a"}', values: 0x25 }
+      - { series: 'mqcontainer_broker_up{job="mqcontainer",namespace="prod",service="other",instance="h1",cluster="c",node_id="a"}', values: 1x25 }
+      - { series: 'mqcontainer_replicas_expected{job="mqcontainer",namespace="prod",service="other",instance="h1",cluster="c",node_id="a"}', values: 0x25 }
+      - { series: 'mqcontainer_broker_up{job="other",namespace="prod",service="mq",instance="h1",cluster="c",node_id="a"}', values: 1x25 }
+      - { series: 'mqcontainer_replicas_expected{job="other",namespace="prod",service="mq",instance="h1",cluster="c",node_id="a"}', values: 0x25 }
+    alert_rule_test:
+      - alertname: BrokerDown
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: mqcontainer, namespace: prod, service: mq, cluster: c, severity: critical }
+            exp_annotations:
+              summary: "Clients cannot send to these brokers of c: a. h1 is down. Run mqcontainer status"
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 15m, exp_samples: [{ value: 1 }] }
+
+  - name: a healthy cluster hides neither removed pods, nor an old outage, nor lost Proxies
+    interval: 1m
+    input_series:
+      - { series: 'up{job="mqcontainer",service="healthy",instance="h1"}', values: 1x25 }
+      - { series: 'mqcontainer_broker_up{job="mqcontainer",service="healthy",instance="h1",cluster="c",node_id="a"}', values: 1x25 }
+      - { series: 'mqcontainer_replicas_expected{job="mqcontainer",service="healthy",instance="h1",cluster="c",node_id="a"}', values: 0x25 }
+      - { series: 'rocketmq_proxy_up{job="mqcontainer",service="healthy",instance="h1",cluster="c"}', values: 1x25 }
+      - { series: 'mqcontainer_broker_up{job="mqcontainer",service="removed",instance="h2",cluster="c",node_id="a"}', values: 1x5 stale }
+      - { series: 'up{job="mqcontainer",service="never up",instance="h3"}', values: 0x25 }
+      - { series: 'up{job="mqcontainer",service="no proxy",instance="h4"}', values: 1x5 0x20 }
+      - { series: 'rocketmq_proxy_up{job="mqcontainer",service="no proxy",instance="h4",cluster="c"}', values: 1x5 stale }
+    promql_expr_test:
+      - expr: &firing_by_service count by (alertname, severity, service) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="BrokerGone",severity="critical",service="removed"}', value: 1 }
+          - { labels: '{alertname="ContainerGone",severity="critical",service="never up"}', value: 1 }
+          - { labels: '{alertname="ContainerGone",severity="critical",service="no proxy"}', value: 1 }
+          - { labels: '{alertname="NoProxy",severity="critical",service="no proxy"}', value: 1 }
+
+  - name: the alerts of one cluster neither suppress nor name those of another
+    interval: 1m
+    input_series:
+      - { series: 'mqcontainer_broker_up{service="one",instance="h1",cluster="c",node_id="a"}', values: 0x25 }
+      - { series: 'mqcontainer_broker_up{service="two",instance="h2",cluster="c",node_id="b"}', values: 0x25 }
+      - { series: 'mqcontainer_broker_up{service="three",instance="h3",cluster="c",node_id="a"}', values: 1x25 }
+      - { series: 'mqcontainer_replicas_expected{service="three",instance="h3",cluster="c",node_id="a"}', values: 0x25 }
+      - { series: 'mqcontainer_host_cut_off{service="three",instance="h3"}', values: 1x25 }
+      - { series: 'mqcontainer_controller_reachable{service="three",instance="h3",cluster="c",node_id="a"}', values: 0x25 }
+      - { series: 'mqcontainer_cluster_differing_definitions{service="one",cluster="c"}', values: 0x25 }
+      - { series: 'mqcontainer_cluster_differing_definitions{service="three",cluster="c"}', values: 1x25 }
+    alert_rule_test:
+      - alertname: BrokerDown
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { service: one, cluster: c, severity: critical }
+            exp_annotations: { summary: "Clients cannot send to these brokers of c: a. Run mqcontainer status" }
+          - exp_labels: { service: two, cluster: c, severity: critical }
+            exp_annotations: { summary: "Clients cannot send to these brokers of c: b. Run mqcontainer status" }
+    promql_expr_test:
+      - expr: *firing_by_service
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="BrokerDown",severity="critical",service="one"}', value: 1 }
+          - { labels: '{alertname="BrokerDown",severity="critical",service="two"}', value: 1 }
+          - { labels: '{alertname="HostCutOff",severity="critical",service="three"}', value: 1 }
+          - { labels: '{alertname="ControllerUnreachable",severity="warning",service="three"}', value: 1 }
+          - { labels: '{alertname="DefinitionsDiffer",severity="warning",service="three"}', value: 1 }
+
+  - name: only lasting contact with another cluster is a warning
+    interval: 1m
+    input_series:
+      - { series: 'mqcontainer_cluster_id_refusals_total{instance="lasting"}', values: 0+5x30 }
+      - { series: 'mqcontainer_cluster_id_refusals_total{instance="brief"}', values: 0x10 30x20 }
+    alert_rule_test:
+      - alertname: OtherClusterRefused
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { instance: lasting, host_name: lasting, severity: warning }
+            exp_annotations:
+              summary: "lasting keeps meeting servers with another cluster.id; its log names their addresses and ids"

@@ -51,8 +51,14 @@ const DROPPED_SAMPLE_COUNTERS: [&str; 6] = [
 ];
 
 /// The values that Grafana would substitute for the dashboard's variables.
-const DASHBOARD_VARIABLES: [(&str, &str); 4] =
-    [("$job", "mqcontainer"), ("$cluster", "DefaultCluster"), ("$broker", ".*"), ("$__rate_interval", "5m")];
+const DASHBOARD_VARIABLES: [(&str, &str); 6] = [
+    ("$job", "mqcontainer"),
+    ("$namespace", "prod"),
+    ("$service", ".*"),
+    ("$cluster", "DefaultCluster"),
+    ("$broker", ".*"),
+    ("$__rate_interval", "5m"),
+];
 
 /// The labels and value of each series in a query result.
 type QueryResult = Vec<(BTreeMap<String, String>, f64)>;
@@ -77,7 +83,10 @@ impl Prometheus {
         for (from, to) in [
             ("scrape_interval: 15s", "scrape_interval: 1s\n  evaluation_interval: 1s"),
             ("alerts.yml", &rules),
-            ("\"127.0.0.1:5557\"", &targets.join(", ")),
+            (
+                "\"127.0.0.1:5557\"]",
+                &format!("{}]\n        labels: {{namespace: prod, service: mq}}", targets.join(", ")),
+            ),
         ] {
             assert!(text.contains(from), "no {from} in the example:\n{text}");
             text = text.replace(from, to);

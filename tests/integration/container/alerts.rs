@@ -182,6 +182,19 @@ fn every_alert_has_a_severity_and_says_where_it_is() {
     }
 }
 
+#[test]
+fn every_aggregation_and_join_keeps_separate_clusters_apart() {
+    let rules = include_str!("../../../examples/prometheus/alerts.yml");
+    // Comments are prose, and the queries of a summary select one cluster.
+    for line in rules.lines().filter(|line| !line.contains("{{") && !line.trim().starts_with('#')) {
+        for labels in [" by (", " on ("].into_iter().flat_map(|keyword| line.split(keyword).skip(1)) {
+            assert!(labels.starts_with("job, namespace, service"), "{line}");
+        }
+        let merges_everything = ["absent(", "count(", "group(", "max(", "min(", "sum("];
+        assert!(!merges_everything.iter().any(|call| line.contains(call)), "{line}");
+    }
+}
+
 #[apply(simulated_test!)]
 async fn a_name_server_without_brokers_is_not_reported_as_unreachable() -> TestResult<()> {
     let running = TestContainer::start("").await?;
