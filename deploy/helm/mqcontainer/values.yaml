@@ -17,6 +17,10 @@ extraBrokers: {}
 # release starts with new, empty volumes.
 fullnameOverride: ""
 
+# Servers with different ids refuse each other. auto is NAME.NAMESPACE, unless `config` names other NameServers,
+# Controllers or masters. "" sets no id. To replace an id, first upgrade with "".
+clusterId: auto
+
 # Labels for all resources and pods.
 commonLabels: {}
 

@@ -17,6 +17,15 @@ check_name() {
     "was changed. Set fullnameOverride=$installed_name, as in the installed release."
 }
 
+# The first pod with another id would be refused by the others, and the rollout would stop there.
+check_cluster_id() {
+  local id=${MQCONTAINER_CLUSTER_ID:-} installed_id
+  installed_id=$(cat "$installed/cluster-id" 2>/dev/null) || return 0
+  [[ -z $id || -z $installed_id || $id = "$installed_id" ]] || ((${#installed_pods[@]} == 1)) ||
+    fail "the pods with the cluster id $installed_id would refuse those with $id, so nothing was changed. First" \
+      "upgrade with clusterId=\"\", and set the new id when that rollout has finished."
+}
+
 check_configuration() {
   local file
   for file in "${new_pods[@]}"; do
@@ -118,6 +127,7 @@ await_safe_rollout() {
 }
 
 check_name
+check_cluster_id
 check_placement "$installed/placement" "nothing was changed"
 check_configuration
 check_access_control

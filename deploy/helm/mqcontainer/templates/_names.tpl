@@ -10,6 +10,28 @@
 {{- $name | trunc 52 | trimSuffix "-" -}}
 {{- end }}
 
+{{/*
+The servers' cluster.id, or nothing. A release that names servers outside itself gets no automatic id, because those may
+belong to another release, which would refuse it.
+*/}}
+{{- define "mqcontainer.clusterId" -}}
+{{- $id := dig "container" "cluster" "id" (dig "clusterId" "auto" .Values.AsMap) .Values.config -}}
+{{- $namesOthers := false -}}
+{{- range $table, $keys := dict
+  "container" (list "namesrvAddr")
+  "proxy" (list "namesrvAddr")
+  "controller" (list "controllerDLegerPeers")
+  "defaults" (list "controllerAddr" "dLegerPeers" "haMasterAddress")
+-}}
+  {{- range $keys }}{{ if dig $table . "" $.Values.config }}{{ $namesOthers = true }}{{ end }}{{ end -}}
+{{- end -}}
+{{- if ne $id "auto" -}}
+{{ $id }}
+{{- else if not $namesOthers -}}
+{{ include "mqcontainer.name" . }}.{{ .Release.Namespace }}
+{{- end -}}
+{{- end }}
+
 {{- define "mqcontainer.serviceDomain" -}}
 {{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}

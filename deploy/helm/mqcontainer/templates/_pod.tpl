@@ -33,6 +33,11 @@ securityContext:
 # NAMESRV_ADDR and MQCONTAINER_* let shell commands connect without options.
 - name: NAMESRV_ADDR
   value: {{ include "mqcontainer.namesrvAddr" . | quote }}
+{{- with include "mqcontainer.clusterId" . }}
+# This is not in the files, because an image before 0.1.5 would refuse the key.
+- name: MQCONTAINER_CLUSTER_ID
+  value: {{ . | quote }}
+{{- end }}
 {{- with .Values.security.secretName }}
 - name: MQCONTAINER_ACCESS_KEY
   value: {{ dig "security" "access_key" "container" $.Values.config | quote }}

@@ -8,5 +8,6 @@ metadata:
     {{- include "mqcontainer.labels" . | nindent 4 }}
 data:
   {{- include "mqcontainer.serverFiles" . | nindent 2 }}
-  # Tells the check Job of the next change whether that change replaces the pods.
+  # These tell the check Job of the next change whether that changes the id, and whether it replaces the pods.
+  cluster-id: {{ include "mqcontainer.clusterId" . | quote }}
   pod-checksum: {{ include "mqcontainer.serverPod" . | sha256sum | quote }}

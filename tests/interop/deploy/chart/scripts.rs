@@ -73,6 +73,23 @@ fn slow_the_check_refuses_a_change_of_the_name() {
 }
 
 #[test]
+fn slow_the_check_lets_the_cluster_id_be_added_and_removed_but_not_replaced() {
+    if !is_installed("helm", "version") {
+        return;
+    }
+    let render = |id: &str| Release::render(&format!("topology=colocated,clusterId={id}"));
+    let check = |installed: &str, id: &str| {
+        let pod = Pod::new();
+        pod.mount("installed", render(installed).server_files());
+        exit_of(pod.job(&render(id), "check").env("READY_ADDRESSES", ""))
+    };
+    for (installed, id) in [("", "auto"), ("auto", ""), ("auto", "mq-mqcontainer.default")] {
+        check(installed, id).ok();
+    }
+    check("auto", "other").expect(1, "the cluster id mq-mqcontainer.default would refuse those with other");
+}
+
+#[test]
 fn slow_the_check_refuses_new_pods_while_a_ready_pod_comes_after_an_unready_one() {
     if !is_installed("helm", "version") {
         return;
