@@ -1,5 +1,6 @@
-//! Clusters whose hosts know each other only by name, while DNS is slow or down.
+//! Clusters whose hosts know each other only by name, while DNS is slow or down, or denies their names.
 
+use std::net::TcpListener;
 use std::time::Duration;
 
 use crate::support::cluster::{Cluster, Host, Mode};
@@ -28,6 +29,48 @@ fn dledger_fails_over_while_lookups_hang() -> TestResult<()> {
         let cluster = Cluster::builder(Mode::Dledger).host_names(&dns).proxies().start();
         fail_over_and_move(cluster, &dns, DnsCondition::Silent).await
     })
+}
+
+#[test]
+fn controller_mode_fails_over_while_all_names_are_denied() -> TestResult<()> {
+    with_dns(async |dns| {
+        let cluster = Cluster::builder(Mode::Controller).host_names(&dns).proxies().settings(TWO_COPIES).start();
+        fail_over_and_move(cluster, &dns, DnsCondition::Denying).await
+    })
+}
+
+/// Kubernetes deletes the name of a pod that has stopped, and gives its address to another pod.
+#[test]
+fn a_deleted_name_does_not_lead_to_the_next_owner_of_its_address() -> TestResult<()> {
+    with_dns(async |dns| {
+        let mut cluster = Cluster::builder(Mode::MasterSlave).hosts(2).host_names(&dns).start();
+        cluster.host_mut("b").stop();
+        dns.delete("b.mq.test");
+        let (survivor, namesrv) = (cluster.host("a"), cluster.host("b").namesrv());
+        let named = namesrv.replace(&cluster.host("b").ip(), "b.mq.test");
+        let gives_up = |line: &str| line.contains("no longer exists") && line.contains(&named);
+        until("the address is given up", || async { survivor.log().lines().any(gives_up) }).await;
+
+        let stranger = TcpListener::bind(&namesrv)?;
+        stranger.set_nonblocking(true)?;
+        // Each attempt to connect looks the name up.
+        let before = failed_lookups(survivor).await?;
+        until("further attempts are made", || async {
+            failed_lookups(survivor).await.is_ok_and(|now| now >= before + 5)
+        })
+        .await;
+        assert!(stranger.accept().is_err(), "the survivor has connected to a stranger");
+
+        dns.publish("b.mq.test", &[cluster.host("b").ip().parse()?]);
+        until("the name is used again", || async { stranger.accept().is_ok() }).await;
+        Ok(())
+    })
+}
+
+async fn failed_lookups(host: &Host) -> TestResult<u64> {
+    let (_, metrics) = get(host.http().parse()?, "/metrics").await?;
+    let sample = metrics.lines().find(|line| line.starts_with("mqcontainer_dns_lookup_failures_total"));
+    Ok(sample.and_then(|line| line.rsplit(' ').next()).ok_or("the metric is missing")?.parse()?)
 }
 
 /// Kills the master during an outage of DNS, and afterwards starts it at another address.

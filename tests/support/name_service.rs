@@ -26,6 +26,8 @@ pub enum DnsCondition {
     Working,
     /// Every query fails at once.
     Failing,
+    /// Every query is answered at once, and says that the name does not exist.
+    Denying,
     /// No query is answered, so a lookup fails after five seconds.
     Silent,
     /// Correct answers arrive after this time, which must be below five seconds.
@@ -73,6 +75,10 @@ impl NameService {
         self.zone.lock().unwrap().names.insert(name.to_owned(), ips.to_vec());
     }
 
+    pub fn delete(&self, name: &str) {
+        self.zone.lock().unwrap().names.remove(name);
+    }
+
     /// Replaces a published name in `host:port` with its first address, regardless of the condition.
     pub fn to_ip_address(&self, address: &str) -> String {
         let (host, port) = address.rsplit_once(':').unwrap();
@@ -87,7 +93,9 @@ fn serve(socket: &UdpSocket, zone: &Mutex<Zone>) {
             let zone = zone.lock().unwrap();
             let response = zone.respond(&query[..length]);
             match zone.condition {
-                DnsCondition::Working | DnsCondition::Failing => drop(socket.send_to(&response, client)),
+                DnsCondition::Working | DnsCondition::Failing | DnsCondition::Denying => {
+                    drop(socket.send_to(&response, client))
+                }
                 DnsCondition::Silent => {}
                 DnsCondition::Slow(delay) => drop(scope.spawn(move || {
                     std::thread::sleep(delay);
@@ -108,6 +116,7 @@ impl Zone {
         }
         let (code, ips) = match self.names.get(&labels.join(".")) {
             _ if self.condition == DnsCondition::Failing => (SERVER_FAILURE, &[][..]),
+            _ if self.condition == DnsCondition::Denying => (NO_SUCH_NAME, &[][..]),
             None => (NO_SUCH_NAME, &[][..]),
             Some(ips) if query[position + 1..].starts_with(&TYPE_A.to_be_bytes()) => (0, &ips[..]),
             Some(_) => (0, &[][..]),

@@ -210,15 +210,19 @@ impl Resolver {
             let _wait = ThreadWait::begin();
             drop(tokio::time::timeout(wait, answer).await);
         }
+        if name.borrow().is_gone(self.clock.monotonic(), port) {
+            if name.send_if_modified(|name| name.take_report(port)) {
+                tracing::warn!(
+                    address = format!("{host}:{port}"),
+                    "a server has stopped and its name no longer exists, so connections to it wait for the name to return"
+                );
+            }
+            return Err(io::Error::other(format!("cannot resolve {host}: the name has been deleted")));
+        }
         let name = name.borrow();
         let mut addresses = name.addresses().to_vec();
         if addresses.is_empty() {
             return Err(io::Error::other(format!("cannot resolve {host}: {}", name.problem().unwrap_or("no answer"))));
-        }
-        if name.is_gone(self.clock.monotonic(), port) {
-            return Err(io::Error::other(format!(
-                "the name {host} no longer exists, and its last address may belong to another host by now"
-            )));
         }
         addresses.iter_mut().for_each(|address| address.set_port(port));
         Ok(addresses)

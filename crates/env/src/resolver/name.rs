@@ -59,6 +59,7 @@ pub(super) struct Name {
 struct Failures {
     first: Duration,
     last: Duration,
+    is_reported: bool,
 }
 
 /// A change that is worth a log line.
@@ -88,6 +89,11 @@ impl Name {
     /// For the first moment, further attempts are allowed, because their refusal shortens a failover.
     pub(super) fn is_gone(&self, now: Duration, port: u16) -> bool {
         self.is_denied && self.lost_ports.get(&port).is_some_and(|failures| now >= failures.first + MOVE_TIME_MIN)
+    }
+
+    /// Returns whether the loss of `port` is yet to be logged, which the caller must then do.
+    pub(super) fn take_report(&mut self, port: u16) -> bool {
+        self.lost_ports.get_mut(&port).is_some_and(|failures| !std::mem::replace(&mut failures.is_reported, true))
     }
 
     pub(super) fn needed_at(&self) -> Duration {
@@ -157,11 +163,12 @@ impl Name {
 
     pub(super) fn on_connected(&mut self, port: u16) {
         self.unconfirmed_since = None;
-        self.lost_ports.remove(&port);
+        // A host that has returned under its name has probably reopened its other ports too.
+        self.lost_ports.retain(|lost, _| self.is_denied && *lost != port);
     }
 
     pub(super) fn on_port_lost(&mut self, now: Duration, port: u16) {
-        self.lost_ports.entry(port).or_insert(Failures { first: now, last: now }).last = now;
+        self.lost_ports.entry(port).or_insert(Failures { first: now, last: now, is_reported: false }).last = now;
         if self.lost_ports.len() > LOST_PORTS_MAX
             && let Some((&oldest, _)) = self.lost_ports.iter().min_by_key(|(_, failures)| failures.last)
         {

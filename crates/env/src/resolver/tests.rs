@@ -194,6 +194,16 @@ async fn a_port_that_was_lost_long_before_its_name_is_tried() {
 }
 
 #[tokio::test]
+async fn a_host_that_has_returned_under_its_name_is_tried_on_all_ports() {
+    let fixture = Fixture::with_known_peer().await;
+    fixture.look_up(Ok(vec![address(1)])).await;
+    fixture.refusal().await;
+    assert!(fixture.reaches("peer:81").await);
+    fixture.look_up(denial()).await;
+    assert!(fixture.reaches("peer:80").await);
+}
+
+#[tokio::test]
 async fn an_attempt_that_times_out_loses_its_port_and_a_cancelled_one_does_not() {
     for (wait, is_tried) in [(SECOND, false), (SECOND / 100, true)] {
         let fixture = Fixture::with_known_peer().await;
