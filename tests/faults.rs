@@ -28,6 +28,7 @@ mod faults {
     pub mod queued_requests;
     pub mod rollout;
     pub mod routes;
+    pub mod separate_clusters;
     pub mod shared_disk;
     pub mod site;
     pub mod soak;

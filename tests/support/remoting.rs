@@ -138,7 +138,10 @@ impl Server {
     }
 
     pub fn start_with(limits: Limits, admission: Option<&Arc<Admission>>) -> Server {
-        let transport = Transport::new(limits);
+        Server::start_on(Transport::new(limits), admission)
+    }
+
+    pub fn start_on(transport: Arc<Transport>, admission: Option<&Arc<Admission>>) -> Server {
         let tasks = Tasks::new();
         let port_table = PortTable::new(&transport, &tasks);
         let service = Arc::new(ScriptedService::default());
@@ -217,11 +220,17 @@ pub struct Peer {
     buffer: BytesMut,
 }
 
+impl From<TcpStream> for Peer {
+    fn from(stream: TcpStream) -> Peer {
+        Peer { stream, buffer: BytesMut::new() }
+    }
+}
+
 impl Peer {
     pub async fn connect(address: SocketAddr) -> Peer {
         let stream = with_deadline(TcpStream::connect(address)).await.unwrap();
         stream.set_nodelay(true).unwrap();
-        Peer { stream, buffer: BytesMut::new() }
+        Peer::from(stream)
     }
 
     pub async fn send(&mut self, command: &Command) {

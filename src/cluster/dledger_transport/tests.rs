@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use mqcontainer_env::testing::HostDisk;
-use mqcontainer_env::{IoPool, SystemClock, SystemEntropy, listen};
+use mqcontainer_env::{ClusterId, IoPool, SystemClock, SystemEntropy, listen};
 use mqcontainer_protocol::ids::Moment;
 use mqcontainer_protocol::raft::{
     Envelope, Frame, GREETING, GREETING_BYTES, Gossip, Greeting, Incarnation, MembershipId, Message, Roster, Term,
@@ -44,6 +44,7 @@ impl MemberSink for RecordingSink {
 struct Container {
     transport: DledgerTransport,
     env: Env,
+    security: LinkSecurity,
 }
 
 /// A member of a test container.
@@ -70,6 +71,10 @@ async fn bind_group(count: u32) -> (Vec<Peer>, Vec<ListeningSocket>) {
 
 impl Container {
     fn new() -> Container {
+        Container::of_cluster(None)
+    }
+
+    fn of_cluster(id: Option<&str>) -> Container {
         let env = Env {
             clock: Arc::new(SystemClock::new()),
             disk: Arc::new(HostDisk),
@@ -78,7 +83,11 @@ impl Container {
             pool: IoPool::start(1, 1).unwrap(),
             tasks: Tasks::new(),
         };
-        Container { transport: DledgerTransport::start(&env, &LinkSecurity::unsecured(&env)), env }
+        let security = LinkSecurity::unsecured(&env);
+        if let Some(id) = id {
+            security.set_cluster_id(&ClusterId::new(id, &env.clock));
+        }
+        Container { transport: DledgerTransport::start(&env, &security), env, security }
     }
 
     /// Starts `member` of `group` in this container, with `listener` as its port.
@@ -166,6 +175,29 @@ async fn members_of_one_process_need_no_stream() {
     wait_until(|| zero.received().last().is_some_and(|last| last == "n1 gone")).await;
     assert!(zero.received().contains(&"n1 9".to_owned()), "the last message arrives before the stop notification");
     assert_eq!(container.transport.links_to_local_members(&zero.group_member).len(), 0);
+}
+
+#[tokio::test]
+async fn containers_get_a_stream_unless_both_have_different_cluster_ids() {
+    for other_id in [Some("prod"), None, Some("staging")] {
+        let (left, right) = (Container::of_cluster(Some("prod")), Container::of_cluster(other_id));
+        let (peers, mut listeners) = bind_group(2).await;
+        let one = right.join("g", 1, &peers, listeners.remove(1)).await;
+        let zero = left.join("g", 0, &peers, listeners.remove(0)).await;
+        if other_id != Some("staging") {
+            zero.send_until_received(&one, 1).await;
+            one.send_until_received(&zero, 2).await;
+            continue;
+        }
+        wait_until(|| {
+            zero.send(1, 1);
+            one.send(0, 2);
+            [&left, &right].iter().all(|container| container.security.cluster_id().unwrap().refusals() >= 3)
+        })
+        .await;
+        assert_eq!((stream_count(&left), stream_count(&right)), (0, 0));
+        assert!(zero.received().is_empty() && one.received().is_empty());
+    }
 }
 
 #[tokio::test]
