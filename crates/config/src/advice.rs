@@ -135,12 +135,14 @@ commands! {
     Host mark_restored(broker) = "restore --in-place --broker {broker}";
     Host rename_store(broker) = "restore --in-place --rename --broker {broker}";
     Host back_up_copy(path) = "backup DIR --broker NAME --store {path}";
+    Host promote_standby() = "standby promote";
     Host list_archives() = "archive list";
     Host list_archive(broker) = "archive list --broker {broker}";
     Host verify_archives() = "archive verify";
     Host verify_archive(broker) = "archive verify --broker {broker}";
 
     Nothing run(path) = "-c {path}";
+    Nothing run_host(path, host) = "run -c {path} --host {host}";
     Nothing print_built_in() = "check --built-in";
     Nothing doctor_with_file() = "doctor -c FILE";
     ClusterFile restart_hosts() = "reload --all --restart";

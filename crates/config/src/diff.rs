@@ -171,6 +171,7 @@ impl Broker {
             "listenPort" => keeps_port,
             "controllerAddr" => self.values.list(key.name).len() == file.values.list(key.name).len(),
             "dLegerPeers" => old_peer == new_peer,
+            "raft.standbys" => self.is_standby() == file.is_standby(),
             name => is_reloadable(&self.values, key) || name.starts_with(QUOTA_PREFIX) || WEIGHT_KEYS.contains(&name),
         };
         let mut changes = changes_between(&self.values, &file.values, is_live);

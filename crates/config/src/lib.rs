@@ -100,6 +100,8 @@ pub use checked::{ClientNetworks, ControllerMode};
 pub use cluster_file::{
     ClusterFile, ClusterHost, HostChoice, MACHINE_NAME_VARIABLE, OTHER_DOMAIN_WARNING, RemoteConfig,
 };
+#[doc(hidden)]
+pub use cluster_file::{DrillSite, promoted_file};
 pub use data_dirs::DefaultDataDir;
 #[expect(deprecated, reason = "the former names stay reachable")]
 pub use deprecated::{Outside, Place, STORE_FILES, text_of_properties};

@@ -150,8 +150,9 @@ fn check_dledger(values: &Values, errors: &mut Errors) {
         }
         _ => {}
     }
-    let learners = values.list("raft.learners");
-    for (key, ids) in [("preferredLeaderId", values.list("preferredLeaderId")), ("raft.learners", learners.clone())] {
+    let learners = [values.list("raft.learners"), values.list("raft.standbys")].concat();
+    for key in ["preferredLeaderId", "raft.learners", "raft.standbys"] {
+        let ids = values.list(key);
         for id in ids.iter().filter(|id| !is_peer(id)) {
             report(key, format!("{key} = {id} is not among dLegerPeers"));
         }

@@ -176,7 +176,8 @@ impl Broker {
         let not_saved = applied.iter().filter(|change| change.file.is_none()).map(|change| change.key);
         let not_saved = not_saved.filter(|key| has_conf_file && (self.is_standalone || !self.is_set_outside_conf(key)));
         let not_saved = not_saved.collect();
-        let has_membership_key = ["dLegerPeers", "raft.learners"].iter().any(|key| request.contains_key(key));
+        let has_membership_key =
+            ["dLegerPeers", "raft.learners", "raft.standbys"].iter().any(|key| request.contains_key(key));
         errors.into_result(Some(BrokerUpdate {
             config,
             applied,

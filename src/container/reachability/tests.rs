@@ -35,6 +35,7 @@ struct Scene {
 
 fn listing(names: &[&str]) -> Listing {
     let host = |name: &&str| ListedHost {
+        is_standby: false,
         address: (*name).to_owned(),
         name: name.to_uppercase(),
         replicas: (1..=3).map(|port| (port.to_string(), format!("{name}:{port}"))).collect(),

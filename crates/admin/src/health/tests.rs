@@ -366,7 +366,7 @@ fn a_replica_that_has_left_the_configuration_is_not_missed_in_an_outage() {
         let listing = |host: &&str| {
             let replicas = table(&[("a", at(host).address.as_str())]);
             let host =
-                ListedHost { name: (*host).to_owned(), address: (*host).to_owned(), replicas, admin_address: None };
+                ListedHost { name: (*host).to_owned(), address: (*host).to_owned(), replicas, ..ListedHost::default() };
             hosts::Listing { cluster: "c".into(), host }
         };
         retired::drop_retired_replicas(&mut membership, &[&slave], &Vec::from_iter(listed_hosts.iter().map(listing)));
@@ -433,7 +433,7 @@ fn listed_hosts_appear_whatever_they_run() {
         name: name.into(),
         address: format!("{name}.test"),
         replicas,
-        admin_address: None,
+        ..ListedHost::default()
     };
     let mut health = Health { controllers: [("voter.test:9878".to_owned(), true)].into(), ..Health::default() };
     health.fall_back_on_hosts(vec![
@@ -478,7 +478,7 @@ fn the_other_replicas_and_the_cluster_file_name_a_replica_that_is_down() {
             name: "c".into(),
             address: "private".into(),
             replicas: table(&[("a", "public:1")]),
-            admin_address: None,
+            ..ListedHost::default()
         }]
     };
     let dledger = |peers| [("enableDLegerCommitLog", "true"), ("dLegerSelfId", "n0"), ("dLegerPeers", peers)];

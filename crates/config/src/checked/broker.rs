@@ -85,6 +85,9 @@ pub struct Broker {
     /// The addresses of the other replicas, if a cluster file lists them.
     #[doc(hidden)]
     pub listed_replicas: Vec<String>,
+    /// `raft.standbys`: the members of the DLedger group that keep a copy for another site.
+    #[doc(hidden)]
+    pub standbys: Vec<u32>,
     /// The new `listenPort`, if it was changed at run time. The broker advertises it but keeps listening on `ports`.
     pub(crate) advertised_port: Option<u16>,
     /// Whether the process was started with this broker's own `.conf` file, and so hosts no other broker.
@@ -102,6 +105,13 @@ impl Broker {
     #[must_use]
     pub fn effective(&self) -> BTreeMap<String, String> {
         self.values.effective()
+    }
+
+    /// Returns whether this broker is a standby of its DLedger group.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_standby(&self) -> bool {
+        self.dledger.as_ref().is_some_and(|group| self.standbys.contains(&group.me))
     }
 
     /// Returns whether the broker runs in DLedger or Controller mode, where an election decides its role. The result
@@ -274,6 +284,7 @@ impl Broker {
             is_standalone: false,
             is_only_broker: false,
             listed_replicas: Vec::new(),
+            standbys: super::dledger::members(&values, "raft.standbys"),
             update_constraints: UpdateConstraints::default(),
             values,
         }

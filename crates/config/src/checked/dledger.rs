@@ -18,7 +18,7 @@ pub struct Dledger {
     pub peers: Vec<Peer>,
     /// `preferredLeaderId`: members that are preferred as leader, in order of preference.
     pub preferred: Vec<u32>,
-    /// `raft.learners`: members without a vote.
+    /// `raft.learners` and `raft.standbys`: members without a vote.
     pub learners: Vec<u32>,
     /// `raft.heartbeat_millis`: interval between the leader's heartbeats.
     pub heartbeat: Duration,
@@ -61,6 +61,11 @@ pub fn parse_member_number(id: &str) -> Option<u32> {
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
 
+/// Returns the numbers of the members that `key` lists.
+pub(super) fn members(values: &Values, key: &str) -> Vec<u32> {
+    values.list(key).iter().filter_map(|id| parse_member_number(id)).collect()
+}
+
 impl Dledger {
     /// Returns this broker's entry in `peers`.
     #[must_use]
@@ -84,7 +89,10 @@ impl Dledger {
         if !values.bool("enableDLegerCommitLog") {
             return None;
         }
-        let members = |key| values.list(key).iter().filter_map(|id| parse_member_number(id)).collect();
+        let mut learners = members(values, "raft.learners");
+        let standbys = members(values, "raft.standbys");
+        learners.retain(|member| !standbys.contains(member));
+        learners.extend(standbys);
         let mut peers: Vec<Peer> = values.list("dLegerPeers").iter().filter_map(|text| Peer::parse(text)).collect();
         peers.sort();
         let election_timeout_bounds: Vec<u64> =
@@ -93,8 +101,8 @@ impl Dledger {
             group: values.text("dLegerGroup").to_owned(),
             me: parse_member_number(values.text("dLegerSelfId"))?,
             peers,
-            preferred: members("preferredLeaderId"),
-            learners: members("raft.learners"),
+            preferred: members(values, "preferredLeaderId"),
+            learners,
             heartbeat: values.duration("raft.heartbeat_millis"),
             election_min: Duration::from_millis(*election_timeout_bounds.first()?),
             election_max: Duration::from_millis(*election_timeout_bounds.last()?),

@@ -148,6 +148,15 @@ impl Group {
             errors.report(&location, "a broker needs the same brokerName and HA mode on all its hosts".to_owned());
             return None;
         }
+        if let Some(standby) = replicas.iter().find(|it| it.placed.host.is_standby && mode != Mode::Dledger) {
+            let mode = if mode == Mode::Controller { "Controller" } else { "master-slave" };
+            let what = format!(
+                "host {} is a standby, which needs DLedger mode (enableDLegerCommitLog), but {name} is in {mode} mode",
+                standby.placed.host.name
+            );
+            errors.report(&location, what);
+            return None;
+        }
         let count = i64::try_from(replicas.len()).unwrap_or(i64::MAX);
         for replica in &mut replicas {
             replica.derive_store(context.host_env, errors);
@@ -191,9 +200,9 @@ impl Group {
     }
 }
 
-/// Gives each DLedger member its id and its peers.
+/// Gives each DLedger member its id, its peers and the standbys among them.
 fn connect_members(replicas: &mut [Replica], errors: &mut Errors) {
-    let mut members = Vec::new();
+    let (mut members, mut standbys) = (Vec::new(), Vec::new());
     for replica in replicas.iter_mut() {
         let mut port = |key: &str| replica.explicit.port(Section::Broker, key, errors);
         let port = port("haListenPort").unwrap_or_else(|| port("listenPort").unwrap_or(BROKER_PORT).saturating_add(1));
@@ -202,12 +211,17 @@ fn connect_members(replicas: &mut [Replica], errors: &mut Errors) {
         let id =
             replica.value("dLegerSelfId", errors).map_or_else(|| replica.placed.host.member_id(), |id| id.to_string());
         replica.derive("dLegerSelfId", RawValue::Text(id.clone()));
+        standbys.extend(replica.placed.host.is_standby.then(|| id.clone()));
         members.push(Member { id, endpoint: replica.placed.host.endpoint(port) });
     }
     let Some(first) = replicas.first() else { return };
     let peers = peer_list(members, &first.placed.table, errors);
     for replica in replicas {
         replica.derive("dLegerPeers", RawValue::Text(peers.clone()));
+        // An explicit list must not give a standby a vote.
+        if !standbys.is_empty() {
+            replica.placed.table.set("raft.standbys", RawValue::Text(standbys.join(";")));
+        }
     }
 }
 

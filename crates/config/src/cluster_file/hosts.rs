@@ -19,6 +19,8 @@ pub const MACHINE_NAME_VARIABLE: &str = "HOSTNAME";
 pub const OTHER_DOMAIN_WARNING: &str = "the domains differ, so this may be the file of another cluster; if the host is \
                                         right, name it in MQCONTAINER_HOST or with --host";
 
+pub(super) const STANDBY_KEY: &str = "standby";
+
 const ID: Kind = Kind::Int { min: 0, max: 9_999 };
 
 /// For which host of a cluster file a configuration is loaded. Other files ignore it.
@@ -28,7 +30,7 @@ pub enum HostChoice<'a> {
     Named(&'a str),
     /// The host that the environment names, or else the one with this machine's name.
     Local,
-    /// The local host, or else the first. It suits commands that only need to reach the cluster.
+    /// The local host, or else the first that is no standby. It suits commands that only need to reach the cluster.
     Any,
 }
 
@@ -38,6 +40,8 @@ pub(super) struct Host {
     pub id: i64,
     /// An IP address or a DNS name.
     pub address: String,
+    /// Whether the host only keeps a copy of every broker, until it is promoted.
+    pub is_standby: bool,
     pub location: SourceLocation,
 }
 
@@ -71,7 +75,8 @@ pub(super) fn read(table: &RawTable, errors: &mut Errors) -> Option<Vec<Host>> {
         errors.report(&table.location, format!("[hosts] is empty; {FORM}"));
     }
     for entry in &table.entries {
-        let Some((name, "id" | "address")) = entry.key.split_once('.').filter(|(name, _)| is_name(name)) else {
+        let Some((name, "id" | "address" | STANDBY_KEY)) = entry.key.split_once('.').filter(|(name, _)| is_name(name))
+        else {
             errors.report(&entry.location, format!("unknown key {} in [hosts]; {FORM}", entry.key));
             continue;
         };
@@ -85,6 +90,9 @@ pub(super) fn read(table: &RawTable, errors: &mut Errors) -> Option<Vec<Host>> {
             errors.report(&host.location, what);
         }
         hosts.push(host);
+    }
+    if !hosts.is_empty() && hosts.iter().all(|host| host.is_standby) {
+        errors.report(&table.location, "all hosts are standbys, so they have nothing to copy".to_owned());
     }
     hosts.sort_by_key(|host| host.id);
     errors.0.is_empty().then_some(hosts)
@@ -105,7 +113,9 @@ fn read_host(table: &RawTable, name: &str, location: &SourceLocation, errors: &m
     let id = field("id", ID);
     let address = field("address", Kind::Host)?.to_string();
     let Value::Int(id) = id? else { return None };
-    Some(Host { name: name.to_owned(), id, address, location: location.clone() })
+    let standby = table.get(&format!("{name}.{STANDBY_KEY}")).and_then(|entry| entry.parse(Kind::Bool, errors));
+    let is_standby = standby == Some(Value::Bool(true));
+    Some(Host { name: name.to_owned(), id, address, is_standby, location: location.clone() })
 }
 
 /// Returns the name of the local host. If it comes from the environment, `hosts` may lack it.
@@ -141,7 +151,9 @@ pub(super) fn choose<'a>(hosts: &'a [Host], choice: HostChoice<'_>, host_env: &H
     let name = match choice {
         HostChoice::Named(name) => Some(name.to_owned()),
         HostChoice::Local => local_name(hosts, host_env),
-        HostChoice::Any => local_name(hosts, host_env).or_else(|| Some(hosts.first()?.name.clone())),
+        HostChoice::Any => {
+            local_name(hosts, host_env).or_else(|| Some(hosts.iter().find(|host| !host.is_standby)?.name.clone()))
+        }
     };
     let name = name.ok_or_else(|| {
         format!("no host has this machine's name; choose one of {} with --host or {HOST_VARIABLE}", list(hosts))

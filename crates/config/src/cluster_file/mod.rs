@@ -10,6 +10,7 @@
 mod brokers;
 mod contradictions;
 mod hosts;
+mod promotion;
 mod remote;
 mod servers;
 mod tables;
@@ -29,6 +30,7 @@ use super::raw::{Document, RawTable, read_toml};
 use super::resolve::Diagnostics;
 use hosts::Host;
 pub use hosts::{HostChoice, MACHINE_NAME_VARIABLE, OTHER_DOMAIN_WARNING};
+pub use promotion::{DrillSite, promoted_file};
 pub use remote::RemoteConfig;
 use tables::{Placed, for_host, place, place_server};
 
@@ -64,6 +66,13 @@ impl Config {
         let host = self.listed_hosts.iter().find(|host| host.name == *name)?;
         Some(format!("{}:{}", host.address, self.container.ports.main))
     }
+
+    /// Returns whether a cluster file marks this host as a standby.
+    #[doc(hidden)]
+    pub fn is_standby_host(&self) -> bool {
+        let is_own = |host: &ListedHost| self.cluster_host.as_ref().is_some_and(|own| own.name == host.name);
+        self.listed_hosts.iter().any(|host| host.is_standby && is_own(host))
+    }
 }
 
 impl ClusterFile {
@@ -90,7 +99,10 @@ impl ClusterFile {
         for mut table in std::mem::take(&mut document.brokers) {
             let keys = brokers::PlacementKeys::take(&mut table);
             let host_list = keys.hosts.as_ref().or(default_placement.hosts.as_ref());
-            let replicas = place(&table, "[[broker]] and [defaults]", host_list, &hosts, errors);
+            let mut replicas = place(&table, "[[broker]] and [defaults]", host_list, &hosts, errors);
+            if !replicas.is_empty() {
+                replicas.extend(hosts.iter().filter(|host| host.is_standby).map(|host| Placed::new(&table, host)));
+            }
             let master = keys.master.as_ref().or(default_placement.master.as_ref());
             let group = brokers::Group::new(replicas, master, &context, errors);
             if let Some(master) = keys.master.filter(|_| group.as_ref().is_some_and(brokers::Group::is_elected)) {
@@ -140,6 +152,7 @@ impl ClusterFile {
         ListedHost {
             address: HostPort::split(&host.endpoint(0)).host_text.to_owned(),
             admin_address: if reports_itself { self.admin_addresses().remove(&host.name) } else { None },
+            is_standby: host.is_standby,
             name: host.name.clone(),
             replicas,
         }

@@ -18,6 +18,12 @@ pub(super) struct Placed {
     pub table: RawTable,
 }
 
+impl Placed {
+    pub(super) fn new(table: &RawTable, host: &Host) -> Placed {
+        Placed { host: host.clone(), table: for_host(table, host) }
+    }
+}
+
 impl Errors {
     pub(super) fn report(&mut self, location: &SourceLocation, what: String) {
         self.push(Error::Contradiction { place: location.clone(), what });
@@ -152,7 +158,8 @@ pub(super) fn place_server(
     place(&table, title, list.as_ref(), hosts, errors)
 }
 
-/// Returns `table` for each host in `list`, in the order of their ids.
+/// Returns `table` for each host in `list`, in the order of their ids. It leaves out the standbys, which run no server
+/// for clients and get every broker without being listed.
 pub(super) fn place(
     table: &RawTable,
     title: &'static str,
@@ -175,6 +182,10 @@ pub(super) fn place(
             errors.report(&list.location, format!("hosts names {name} twice"));
         }
     }
-    let listed = hosts.iter().filter(|host| names.contains(&host.name));
-    listed.map(|host| Placed { host: host.clone(), table: for_host(table, host) }).collect()
+    let (standbys, listed): (Vec<_>, Vec<_>) =
+        hosts.iter().filter(|host| names.contains(&host.name)).partition(|host| host.is_standby);
+    if listed.is_empty() && !standbys.is_empty() {
+        errors.report(&list.location, "hosts names only standbys; name a host of the main site".to_owned());
+    }
+    listed.into_iter().map(|host| Placed::new(table, host)).collect()
 }

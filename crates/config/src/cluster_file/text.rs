@@ -35,8 +35,8 @@ impl ClusterFile {
         let is_here = |placed: &[Placed]| placed.iter().any(|it| it.host == *host);
         let replicas = self.groups.iter().filter(|group| is_here(&group.replicas)).count();
         let servers = [("namesrv", &self.namesrvs), ("controller", &self.controllers), ("proxy", &self.proxies)];
-        let servers: Vec<&str> =
-            servers.into_iter().filter_map(|(name, placed)| is_here(placed).then_some(name)).collect();
+        let servers = servers.into_iter().filter_map(|(name, placed)| is_here(placed).then_some(name));
+        let servers = Vec::from_iter(servers.chain(host.is_standby.then_some("none (standby)")));
         [host.name.clone(), host.id.to_string(), host.address.clone(), replicas.to_string(), servers.join(", ")]
     }
 }

@@ -51,4 +51,12 @@ pub(super) const KEYS: &[Key] = &[
         "Members of dLegerPeers that replicate the commit log but neither vote nor count towards a majority.",
     )
     .reloadable(),
+    Key::new(
+        "raft.standbys",
+        Kind::Members,
+        "",
+        "Members of dLegerPeers that keep a copy for another site. They are learners that register with no NameServer, \
+         and that the group never misses. A cluster file derives this key from standby = true.",
+    )
+    .reloadable(),
 ];

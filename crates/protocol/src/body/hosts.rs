@@ -19,6 +19,9 @@ pub struct ListedHost {
     /// The address of the admin port, if the host has a Proxy or NameServer but no replica that could report for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_address: Option<String>,
+    /// Whether the host is a standby, whose replicas are not registered.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_standby: bool,
     /// The host's name.
     pub name: String,
     /// The advertised `host:port` of each replica, by broker name.
