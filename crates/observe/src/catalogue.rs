@@ -239,6 +239,12 @@ families! {
     REPLICA_LAG_BYTES = "mqcontainer_replica_lag_bytes" Gauge Broker ["replica"]
         "Commit log bytes that a replica has not acknowledged, even if it is disconnected. replica is the broker_id \
          of the replica's own series, or the host of a Java slave.";
+    STANDBY_LAG = "mqcontainer_standby_lag_seconds" Gauge Broker ["standby"]
+        "On a DLedger leader, the age of its newest state that a standby is known to have. It is 0 while the copy is \
+         complete, and grows while the standby is behind or absent. After an election, it counts from that election \
+         at most. standby is the member name, such as n9.";
+    STANDBY_CONNECTED = "mqcontainer_standby_connected" Gauge Broker ["standby"]
+        "On a DLedger leader, 1 while the standby responds and replicates.";
     SLAVE_CONNECTED = "mqcontainer_following" Gauge Broker []
         "1 while a slave is connected to its master.";
     ACTING_MASTER = "mqcontainer_acting" Gauge Broker []

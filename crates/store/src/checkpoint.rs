@@ -69,6 +69,13 @@ pub(crate) struct CheckpointExtension {
 }
 
 impl Checkpoint {
+    /// Returns the store time of the newest message that the checkpoint covers, if there is one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn newest_store_time(&self) -> Option<Millis> {
+        Some(self.log_time).filter(|time| time.0 > 0)
+    }
+
     /// Encodes the whole checkpoint file, with big-endian fields and zero padding.
     pub fn to_bytes(self) -> Vec<u8> {
         let mut bytes = vec![0; FILE_BYTES];

@@ -104,6 +104,11 @@ fn add_replication(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapsho
     for (replica, lag) in &snapshot.replica_lags {
         out.add(&series::REPLICA_LAG_BYTES, Some(owner), &[replica], signed_sample(*lag));
     }
+    for standby in &snapshot.standbys {
+        let member = format!("n{}", standby.member);
+        out.add(&series::STANDBY_LAG, Some(owner), &[&member], signed_sample(standby.lag_millis) / 1_000.0);
+        out.add(&series::STANDBY_CONNECTED, Some(owner), &[&member], to_sample(u64::from(standby.is_connected)));
+    }
 }
 
 fn add_store(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {

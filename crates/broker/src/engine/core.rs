@@ -30,6 +30,7 @@ use crate::features::ha::HaState;
 use crate::features::ha::acting_master::GroupState;
 use crate::features::ha::condition::ConditionState;
 use crate::features::ha::dledger::deferred_queries::DeferredQueries;
+use crate::features::ha::dledger::standby::StandbyState;
 use crate::features::ha::repair::Repair;
 use crate::features::ha::replication::catch_up::CatchUp;
 use crate::features::ha::replication::divergence::DivergenceDetector;
@@ -196,6 +197,7 @@ impl Core {
             repair: Repair::new(loaded.slaves.ids.len()),
             next_offsets_record_at: time.steady,
             metadata_replay: None,
+            standby: StandbyState::default(),
             term_state: TermStateTransfer::default(),
             pending_shutdown: None,
             log_end_at_startup,

@@ -59,6 +59,7 @@ impl Core {
             replicas_in_sync: self.ha.replicas_in_sync(&self.context),
             replicas_expected: self.ha.replicas_expected(&self.context),
             replica_lags: self.ha.replica_lags(&self.context),
+            standbys: self.ha.standby_lags(&self.context),
             is_connected_to_master: self.context.is_slave().then_some(self.ha.links.leader_address.is_some()),
             is_acting_master: self.ha.group.is_acting_master(),
             raft: self.ha.raft_status(),

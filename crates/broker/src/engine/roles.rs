@@ -10,7 +10,7 @@ use crate::basics::context::initial_role;
 use crate::features::ha::term_state::Stage;
 use crate::features::pull::consumer_state::ConsumerState;
 use crate::features::scheduled::ScheduledMessages;
-use crate::handlers::ha::acting_master::resume_delays;
+use crate::handlers::ha::acting_master::{clamp_offsets_after_power_loss, resume_delays};
 use crate::handlers::ha::dledger::metadata::{discard_pending_changes, recreate_topics_from_queues};
 use crate::handlers::pull::release_pulls;
 use crate::handlers::responses::DurabilityAdvanced;
@@ -32,6 +32,10 @@ impl Core {
         tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "now the leader of its group");
         if self.ha.dledger_member().is_some() {
             recreate_topics_from_queues(&mut self.metadata, &self.context, now);
+            // The ends of a promoted standby's queues are known only now.
+            if !self.consumer_state.promoted.is_empty() {
+                clamp_offsets_after_power_loss(&mut self.consumer_state, &mut self.ha, &self.context);
+            }
             self.consumer_state.offsets.set_change_logging(true);
         }
         self.ha.term_state.promoted_at = Some(self.context.time.steady);
@@ -116,6 +120,7 @@ impl Core {
             // A step-down has released them, and a slave's pulls may keep waiting after its promotion.
             pending_pulls: _,
             // These are local to the replica, and outlive the term.
+            promoted: _,
             filters: _,
             throttles: _,
         } = consumer_state;

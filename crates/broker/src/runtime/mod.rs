@@ -23,6 +23,7 @@ pub(crate) mod master_offset_poller;
 pub(crate) mod metadata_files;
 pub(crate) mod metrics_collector;
 pub(crate) mod open;
+mod promoted_offsets;
 pub(crate) mod readers;
 mod replicas;
 pub(crate) mod replication_tasks;

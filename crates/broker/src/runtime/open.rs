@@ -219,6 +219,7 @@ fn build_core(
     }
     if let Some(dledger) = &config.dledger {
         open_dledger_member(&mut core, store, disk, dledger, &loaded.epochs, report, seed)?;
+        super::promoted_offsets::load(&mut core, disk)?;
     } else if let Some(mode) = &config.controller_mode {
         open_controller_replica(&mut core, store, disk, mode, report, seed)?;
     }

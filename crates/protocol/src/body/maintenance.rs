@@ -18,6 +18,9 @@ pub struct Assessment {
     pub stops_elections: bool,
     /// The reasons why the container must keep running.
     pub obstacles: Vec<String>,
+    /// The standby hosts, which the assessment has left out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub skipped_standbys: Vec<String>,
 }
 
 /// What clients and other servers still need a container for (GET_MAINTENANCE).

@@ -48,6 +48,8 @@ pub mod resync;
 pub mod route;
 #[doc(hidden)]
 pub mod security;
+#[doc(hidden)]
+pub mod standby;
 pub mod static_topic;
 pub mod stats;
 pub mod timer;

@@ -102,6 +102,9 @@ table! {
 /// The directory in [`QUARANTINE`] for the bytes that repairs have replaced. It is not a quarantined log.
 pub(crate) const DAMAGED_RECORDS: &str = "damaged";
 
+/// The file in [`CONFIG`] with the consumer offsets at the promotion of a standby.
+pub const PROMOTED_OFFSETS: &str = "promotedOffsets.json";
+
 /// The only file in [`CONFIG`] that a backup omits. It belongs to the timer log, which is rebuilt.
 pub const TIMER_SLOTS: &str = "timerslots";
 

@@ -48,6 +48,8 @@ impl Core {
         let mut effects = Vec::new();
         self.ha.log.tick(log_extent(&self.context), &mut effects);
         self.apply_quorum_effects(now, std::mem::take(&mut effects), actions);
+        self.ha.measure_standby_lags(&self.context);
+        self.adopt_held_tables(now, actions);
         append_changed_offsets(&mut self.consumer_state, &mut self.ha, &self.context, now, actions);
         if let Some(config) = &self.context.config.dledger {
             let dropped = &self.context.config.peer_history.dropped;

@@ -27,6 +27,25 @@ impl Core {
         differences: Option<Differences>,
         actions: &mut Vec<Action>,
     ) {
+        if let Some(fetched) = self.ha.hold_if_standby(&self.context, fetched) {
+            self.adopt_table_now(now, fetched, differences, actions);
+        }
+    }
+
+    /// Adopts the tables that a standby has held back, once it has the log that they describe.
+    pub(super) fn adopt_held_tables(&mut self, now: Millis, actions: &mut Vec<Action>) {
+        while let Some(fetched) = self.ha.release_held_table(&self.context) {
+            self.adopt_table_now(now, fetched, None, actions);
+        }
+    }
+
+    fn adopt_table_now(
+        &mut self,
+        now: Millis,
+        fetched: FetchedTable,
+        differences: Option<Differences>,
+        actions: &mut Vec<Action>,
+    ) {
         if !self.context.is_slave() {
             return;
         }

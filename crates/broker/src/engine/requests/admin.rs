@@ -229,7 +229,7 @@ impl Core {
             request::GET_ALL_CONSUMER_OFFSET => {
                 Outcome::whole_table(command, broker_config::all_consumer_offsets(consumer_state, context, command))
             }
-            request::GET_ALL_DELAY_OFFSET => broker_config::all_delay_offsets(schedule).into(),
+            request::GET_ALL_DELAY_OFFSET => broker_config::all_delay_offsets(schedule, context).into(),
             request::GET_ALL_MESSAGE_REQUEST_MODE => Outcome::Compute(groups::all_request_modes(metadata, command)),
             request::SET_MESSAGE_REQUEST_MODE => assignment::set_request_mode(metadata, context, command)?.into(),
             request::GET_TIMER_CHECK_POINT => timer_handler::checkpoint(context).into(),

@@ -77,6 +77,8 @@ pub struct HaState {
     pub(crate) next_offsets_record_at: Moment,
     /// Set while a DLedger member's tables lack records that were dispatched before its start.
     pub(crate) metadata_replay: Option<dledger::replay::UnfinishedReplay>,
+    /// What a DLedger leader knows about its standbys, and what a standby holds back.
+    pub(crate) standby: dledger::standby::StandbyState,
     /// Set while a DLedger member is shutting down.
     pub(crate) pending_shutdown: Option<PendingShutdown>,
     /// The end of the commit log at startup.

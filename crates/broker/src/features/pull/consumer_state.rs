@@ -11,6 +11,7 @@ use crate::tables::filter::sql::FilterCache;
 use crate::tables::offsets::ConsumerOffsets;
 use crate::tables::offsets::added_queues::AddedQueues;
 use crate::tables::offsets::broadcast_resets::BroadcastResets;
+use crate::tables::offsets::promotion::PromotedOffsets;
 use crate::tables::offsets::reset_order::RecentOffsetChanges;
 use crate::tables::rate::Throttles;
 
@@ -26,6 +27,8 @@ pub(crate) struct ConsumerState {
     pub(crate) added_queues: AddedQueues,
     /// The resets that single members of broadcasting groups have yet to receive.
     pub(crate) broadcast_resets: BroadcastResets,
+    /// The groups that may still hold offsets of the site that this promoted standby has replaced.
+    pub(crate) promoted: PromotedOffsets,
     /// Pulls that wait for a message or for credit.
     pub(crate) pending_pulls: PendingPulls,
     /// The parsed SQL92 expressions of subscriptions.

@@ -121,8 +121,9 @@ pub(crate) fn all_consumer_offsets(
 }
 
 /// Handles GET_ALL_DELAY_OFFSET, with which a slave or a pre-online broker copies the progress of the delay levels.
-pub(crate) fn all_delay_offsets(schedule: &ScheduledMessages) -> Command {
-    Command { body: schedule.delays.to_json().into(), ..ok() }
+pub(crate) fn all_delay_offsets(schedule: &ScheduledMessages, context: &BrokerContext) -> Command {
+    let log_end = (!context.config.standbys.is_empty()).then(|| context.view.log_range().1);
+    Command { body: schedule.delays.to_json_at(log_end).into(), ..ok() }
 }
 
 /// Converts validation errors to the request's error.

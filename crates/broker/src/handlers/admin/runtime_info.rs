@@ -93,6 +93,10 @@ fn add_own_keys(ha: &HaState, context: &BrokerContext, status: &OwnStatus<'_>, t
     table.insert(runtime_key::CHECKS_FORWARDED_CALLER, true);
     table.insert(runtime_key::LIMITS_GROUPS, true);
     table.insert(runtime_key::SLAVES_EXPECTED, ha.replicas_expected(context));
+    let standbys = ha.standby_lags(context);
+    if !standbys.is_empty() {
+        table.insert(runtime_key::STANDBYS, serde_json::json!(standbys));
+    }
     if let Some(reason) = ha.waits_for_operator(context) {
         table.insert(runtime_key::WAITS_FOR, reason);
     } else if context.is_slave() {

@@ -83,7 +83,10 @@ impl HaState {
 
     pub(super) fn other_replica_count(&self, context: &BrokerContext) -> usize {
         match (&self.log.raft_member, self.controller_replica()) {
-            (Some(member), _) => member.raft().membership().members().filter(|other| *other != member.me()).count(),
+            (Some(member), _) => {
+                let members = member.raft().membership().members();
+                members.filter(|other| *other != member.me() && !context.config.standbys.contains(&other.0)).count()
+            }
             (_, Some(replica)) => replica.replica_count().map_or(1, |count| count.saturating_sub(1)),
             // A configured slave knows only its master, for which no number of other slaves can answer.
             _ if context.is_slave() => {

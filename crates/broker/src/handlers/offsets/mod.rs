@@ -22,6 +22,7 @@ use crate::handlers::ha::condition::incomplete_error;
 use crate::handlers::offsets::progress::ConsumerView;
 use crate::tables::metadata::Metadata;
 use crate::tables::metadata::groups::is_expiring;
+use crate::tables::offsets::TopicGroup;
 use crate::tables::offsets::start::QueueHistory;
 use crate::tables::offsets::{ConsumerOffsets, TOPIC_GROUPS_MAX};
 
@@ -78,6 +79,12 @@ pub(crate) fn update_consumer_offset(
     let group = header.consumer_group;
     metadata.get_or_create_group(context, group)?;
     metadata.topic_or_lmq(context, header.topic)?;
+    let ConsumerState { promoted, offsets, .. } = &*consumer_state;
+    let key = || (TopicGroup { topic: header.topic.into(), group: group.into() }, header.queue_id);
+    // The offset may be one of the site that this broker has replaced. The consumer's next pull corrects it.
+    if !promoted.is_empty() && promoted.correction(offsets, &key(), header.commit_offset).is_some() {
+        return Ok(ok());
+    }
     let accepted =
         consumer_state.offsets.commit(context.time.wall, header.topic, group, header.queue_id, header.commit_offset);
     if accepted {

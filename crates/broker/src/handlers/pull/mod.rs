@@ -129,6 +129,10 @@ impl PullHandler<'_> {
             response_policy: response_policy_for(self.ha, self.context, &settings),
             credit: if is_exempt { PullCredit::Exempt } else { PullCredit::None },
         });
+        if let Some(offset) = self.correct_after_promotion(&pull, command) {
+            actions.push(Action::Reply { to, response: offset_reset_response(self.context, &pull, offset) });
+            return Ok(());
+        }
         if header.sys_flag & sys_flag::pull::COMMIT_OFFSET != 0
             && header.commit_offset.0 >= 0
             && self.ha.accepts_offset_commits(self.context)
@@ -148,6 +152,16 @@ impl PullHandler<'_> {
             actions.push(Action::Pull { pull });
         }
         Ok(())
+    }
+
+    /// Returns where the consumer must continue, if its offset may be one of the site that this broker has replaced.
+    fn correct_after_promotion(&mut self, pull: &Pull, command: &Command) -> Option<QueueOffset> {
+        let ConsumerState { promoted, offsets, .. } = &mut *self.consumer_state;
+        if promoted.is_empty() || self.context.is_slave() || command.ext.get(INSPECTION_FIELD).is_some() {
+            return None;
+        }
+        let pair = TopicGroup { topic: Arc::clone(&pull.topic), group: Arc::clone(&pull.group) };
+        promoted.on_pull(offsets, &(pair, pull.queue), pull.from)
     }
 
     /// Returns the tag filter or SQL92 filter of a pull, taken from its header or from its consumer's heartbeat.

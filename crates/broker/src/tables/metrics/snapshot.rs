@@ -115,6 +115,8 @@ pub struct Snapshot {
     pub replicas_expected: usize,
     /// Replication lag in bytes of each slave or follower, including disconnected ones.
     pub replica_lags: BTreeMap<String, i64>,
+    /// On a DLedger leader, how far each standby is behind.
+    pub standbys: Vec<mqcontainer_protocol::body::standby::StandbyLag>,
     /// Whether this slave is connected to its master; `None` on a master.
     pub is_connected_to_master: Option<bool>,
     /// Whether this slave is the acting master.

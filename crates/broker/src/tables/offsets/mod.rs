@@ -18,6 +18,7 @@ pub(crate) mod file;
 mod merge;
 mod pair_table;
 pub(crate) mod progress;
+pub(crate) mod promotion;
 pub mod reset_lookup;
 pub(crate) mod reset_order;
 pub(crate) mod reset_plan;

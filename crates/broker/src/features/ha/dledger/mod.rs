@@ -34,6 +34,7 @@
 pub(crate) mod deferred_queries;
 pub(crate) mod metadata_record;
 pub(crate) mod replay;
+pub(crate) mod standby;
 pub(crate) mod state_file;
 #[cfg(test)]
 mod tests;

@@ -189,7 +189,15 @@ pub(crate) struct Delays {
 struct DelayFile {
     #[serde(default)]
     data_version: DataVersion,
+    /// Only in a response of a leader that has a standby: the end of a log that has all these deliveries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    log_end: Option<PhysicalOffset>,
     offset_table: BTreeMap<String, i64>,
+}
+
+/// Returns the end of the log that [`Delays::to_json_at`] has put into `content`.
+pub(crate) fn log_end_of_offsets(content: &[u8]) -> Option<PhysicalOffset> {
+    json::from_java::<DelayFile>(content).ok()?.log_end
 }
 
 /// When a waiting message is to be delivered.
@@ -364,9 +372,16 @@ impl Delays {
     /// Serializes the durable offsets as `delayOffset.json`.
     #[must_use]
     pub(crate) fn to_json(&self) -> Vec<u8> {
+        self.to_json_at(None)
+    }
+
+    /// Like [`Delays::to_json`], with the end of a log that has all these deliveries.
+    #[must_use]
+    pub(crate) fn to_json_at(&self, log_end: Option<PhysicalOffset>) -> Vec<u8> {
         let table = self.levels.iter().enumerate().filter(|(_, level)| level.durable_offset.0 > 0);
         json::to_java(&DelayFile {
             data_version: self.version,
+            log_end,
             offset_table: table.map(|(index, level)| ((index + 1).to_string(), level.durable_offset.0)).collect(),
         })
     }

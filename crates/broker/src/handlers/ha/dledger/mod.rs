@@ -6,6 +6,7 @@
 pub(crate) mod metadata;
 pub(crate) mod offsets;
 pub(crate) mod shutdown;
+pub(crate) mod standby;
 
 use mqcontainer_protocol::ids::BrokerId;
 use mqcontainer_protocol::raft::{MemberId, Term};

@@ -116,12 +116,13 @@ impl HaState {
                 transfer_from_where: traffic.map_or(0, |traffic| traffic.next_offset().0),
             }
         };
+        let progress = self.progress_without_standbys(context);
         HaRuntimeInfo {
             master: true,
             master_commit_log_max_offset: end.0,
-            in_sync_slave_nums: i32::try_from(self.log.progress.in_sync_count_without_learners(end, max_gap))
+            in_sync_slave_nums: i32::try_from(progress.in_sync_count_without_learners(end, max_gap))
                 .unwrap_or(i32::MAX),
-            ha_connection_info: self.log.progress.sessions().map(connection_info).collect(),
+            ha_connection_info: progress.sessions().map(connection_info).collect(),
             ..HaRuntimeInfo::default()
         }
     }

@@ -21,6 +21,7 @@ use mqcontainer_replication::sender::LogState;
 use mqcontainer_store::Store;
 
 use super::dledger::dledger_member_id;
+use super::dledger::standby::is_standby;
 use crate::basics::context::{BrokerContext, follower_id};
 use crate::basics::durability::Durability;
 use crate::basics::error::Error;
@@ -84,7 +85,7 @@ impl HaState {
     fn lacks_replicas_for_sends(&self, context: &BrokerContext) -> bool {
         let (_, log_end) = context.view.log_range();
         let gap_max = context.config.replication.max_gap_not_in_sync;
-        let available = 1 + self.log.progress.in_sync_count_without_learners(log_end, gap_max);
+        let available = 1 + self.progress_without_standbys(context).in_sync_count_without_learners(log_end, gap_max);
         let needed = self.replica_fields(context).replicas_needed.and_then(|needed| usize::try_from(needed).ok());
         needed.is_some_and(|needed| available < needed)
     }
@@ -186,7 +187,7 @@ impl HaState {
     /// Returns the number of followers that are in sync.
     pub(crate) fn replicas_in_sync(&self, context: &BrokerContext) -> usize {
         let (_, log_end) = context.view.log_range();
-        self.log.progress.in_sync_count(log_end, context.config.replication.max_gap_not_in_sync)
+        self.progress_without_standbys(context).in_sync_count(log_end, context.config.replication.max_gap_not_in_sync)
     }
 
     /// Returns the expected followers and their acknowledged offsets. A disconnected follower stays listed with its
@@ -216,6 +217,7 @@ impl HaState {
             let end = followers.entry(session.replica).or_default();
             *end = Some(session.acknowledged).max(*end);
         }
+        followers.retain(|replica, _| !is_standby(context, *replica));
         followers
     }
 

@@ -1,0 +1,32 @@
+//! The file with the consumer offsets at the promotion of a standby. The promotion creates it empty, because only the
+//! broker knows the offsets once it has replayed its log.
+
+use std::io::ErrorKind;
+
+use mqcontainer_env::Disk;
+use mqcontainer_store::file_names::PROMOTED_OFFSETS;
+use mqcontainer_store::replace_using_reserve;
+
+use super::metadata_files::unreadable_error;
+use super::startup::StartError;
+use crate::engine::core::Core;
+use crate::tables::metadata::persistence::MetadataFile;
+use crate::tables::offsets::ConsumerOffsets;
+use crate::tables::offsets::promotion::PromotedOffsets;
+
+/// Loads the file, if there is one. An empty or corrupt file gets the current offsets, which can only repeat messages.
+pub(super) fn load(core: &mut Core, disk: &dyn Disk) -> Result<(), StartError> {
+    let store = &core.context.config.store;
+    let path = store.config_dir().join(PROMOTED_OFFSETS);
+    let content = match disk.read(&path) {
+        Ok(content) => content,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(unreadable_error(&store.config_dir(), MetadataFile::offsets(store), &error)),
+    };
+    let saved = ConsumerOffsets::from_json(&content).ok().filter(|_| !content.is_empty());
+    if saved.is_none() {
+        replace_using_reserve(disk, store, &path, &core.consumer_state.offsets.to_json())?;
+    }
+    core.consumer_state.promoted = PromotedOffsets::new(saved.as_ref().unwrap_or(&core.consumer_state.offsets));
+    Ok(())
+}
