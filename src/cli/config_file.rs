@@ -99,6 +99,7 @@ pub(super) fn container_of(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<L
     Ok(LocalContainer {
         address: ports.are_enabled().then_some(address),
         cluster: LocalCluster { credentials_error, ..cluster_of(&config) },
+        is_standby: config.is_standby_host(),
         host: config.cluster_host.filter(|_| !matches!(file.host, HostChoice::Any)),
     })
 }

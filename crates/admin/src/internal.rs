@@ -2,5 +2,5 @@
 
 pub use crate::health::{
     BROKER_ADDRESSES_FIELD, BrokerSharing, ContainerSharing, Exhaustion, NamedReplica, Resource, SHARING_FIELD,
-    SharedResources, SharingReport, Usage, describe_missed_hosts,
+    SharedResources, SharingReport, StandbyHealth, Usage, describe_missed_hosts,
 };

@@ -131,7 +131,9 @@ fn with_saved_peers(broker: &Broker, configured: &Dledger, group: &Membership, s
         .partition(|peer| from_file.contains(&u64::from(peer.member)));
     let has_left = |peer: &&Peer| {
         let is_absent = group.id.term > Term(0) && !group.contains(MemberId(peer.member));
-        is_absent && has_changed && peer.member != configured.me && !is_new_in_file(u64::from(peer.member), saved)
+        // `raft.standbys` must keep naming a peer.
+        let is_exempt = peer.member == configured.me || broker.standbys.contains(&peer.member);
+        is_absent && has_changed && !is_exempt && !is_new_in_file(u64::from(peer.member), saved)
     };
     let left = Vec::from_iter(configured.peers.iter().filter(has_left).cloned());
     let properties = effective_properties(configured, group, &added, &left);

@@ -149,6 +149,7 @@ impl ContainerRoutes {
         let standing = if verdict.is_undecided { Standing::Waiting } else { verdict.standing };
         let (status, body) = match (standing, http::query_parameter(query, "replicas").as_deref()) {
             (_, Some(other)) if other != "ready" => (400, "the only value of replicas is ready\n"),
+            (_, None) if self.scraper.config.is_standby_host() => (503, "standby: this host serves no clients\n"),
             (Standing::CutOff, _) => (503, "cut off: this host reaches no other host and no master\n"),
             (Standing::Waiting, _) => (503, "waiting: this host has reached no other host and no master yet\n"),
             (Standing::Serving, Some(_)) if !self.are_replicas_ready() => (503, "not ready; /readyz has the reason\n"),

@@ -97,12 +97,14 @@ impl Masters {
     async fn assess(&self) -> Assessment {
         let admin = self.client_for_replicas();
         let (mut ready, mut unready) = (BTreeSet::new(), BTreeSet::new());
-        for broker in self.supervisor.brokers() {
+        let is_standby =
+            |it: &BrokerIdentity| self.supervisor.last_config(it).is_some_and(|config| config.is_standby());
+        for broker in self.supervisor.brokers().iter().filter(|broker| !is_standby(&broker.identity)) {
             let is_running = matches!(broker.state, State::Starting { .. } | State::Serving(_));
             if broker.state.is_ready() && !broker.state.is_stalled(self.supervisor.now()) {
-                ready.insert(broker.identity.name);
+                ready.insert(broker.identity.name.clone());
             } else if is_running && self.is_elected(&broker.identity) {
-                unready.insert(broker.identity.name);
+                unready.insert(broker.identity.name.clone());
             }
         }
         let mut assessment = Assessment::default();
@@ -123,6 +125,9 @@ impl Masters {
                 Err(error) => assessment.obstacles.push(format!("the other replicas cannot be checked: {error}")),
             }
         }
+        let mut standbys = self.shared.process_status.listed_hosts();
+        standbys.retain(|host| host.is_standby && Some(&host.name) != self.shared.process_status.host_name().as_ref());
+        assessment.skipped_standbys = standbys.into_iter().map(|host| host.name).collect();
         if let Some(controller) = self.controller.get() {
             let config = controller.config();
             let others =

@@ -33,7 +33,9 @@ pub(super) fn watch(container: &Container, config: &Config) -> watch::Receiver<O
         let rounds = async {
             loop {
                 tokio::time::sleep(PROBE_INTERVAL).await;
-                let Some(peers) = start.awaited_peers() else { break };
+                let Some(mut peers) = start.awaited_peers() else { break };
+                let standbys = Vec::from_iter(hosts.iter().filter(|host| host.is_standby).map(|host| &*host.address));
+                peers.retain(|peer| !standbys.contains(&HostPort::split(peer).host_text));
                 let unreachable = join_all(peers.into_iter().map(if_unreachable)).await;
                 sender.send_replace(describe(unreachable.iter().flatten(), &hosts));
             }

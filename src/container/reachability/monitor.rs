@@ -79,7 +79,8 @@ pub(crate) fn start(
 /// may have no peer that could take their clients.
 fn is_monitored(config: &Config) -> bool {
     let name_server_hosts = config.container.namesrv_addrs.iter().map(|address| HostPort::split(address).host_text);
-    config.cluster_host.is_some()
+    // A standby has no clients to turn away.
+    config.cluster_host.is_some() && !config.is_standby_host()
         || (config.proxy.is_some() || config.namesrv.is_some())
             && config.brokers.iter().any(Broker::uses_elections)
             && BTreeSet::from_iter(name_server_hosts).len() > 1

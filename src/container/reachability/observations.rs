@@ -49,7 +49,7 @@ pub(super) struct ThisHost {
     pub(super) has_readable_slave: bool,
 }
 
-/// The hosts of the cluster file. It is empty for other files.
+/// The hosts of the cluster file, without its standbys. It is empty for other files.
 #[derive(Clone, Default)]
 pub(super) struct Listing {
     names_by_host: BTreeMap<String, String>,
@@ -60,7 +60,7 @@ pub(super) struct Listing {
 impl Listing {
     pub(super) fn new(hosts: Vec<ListedHost>) -> Listing {
         let mut listing = Listing::default();
-        for ListedHost { address, name, replicas, .. } in hosts {
+        for ListedHost { address, name, replicas, .. } in hosts.into_iter().filter(|host| !host.is_standby) {
             listing.hosts_by_replica.extend(replicas.into_values().map(|replica| (replica, address.clone())));
             listing.names_by_host.insert(address, name);
         }

@@ -41,7 +41,7 @@ impl Reloader {
         PeerAccess { signed_with: signing_pair(&process.security, command), policy: policy_of(&process) }
     }
 
-    /// Asks the other hosts of a cluster file, unless `file` changes nothing that concerns them.
+    /// Asks the other hosts of a cluster file, unless `file` changes nothing that concerns them. A standby may be absent.
     pub(super) async fn check_peers(&self, process: &Config, file: &Config) -> Result<(), Refusal> {
         let is_unchanged = policy_of(process) == policy_of(file)
             && process.security.accepted_credentials().eq(file.security.accepted_credentials())
@@ -65,7 +65,12 @@ impl Reloader {
         let admin = AdminClient::over(client, Vec::new(), Arc::clone(&env.clock)).with_timeout(PEER_TIMEOUT);
         let results = join_all(Vec::from_iter(peers.values().map(|address| check_peer(&admin, address, file)))).await;
         tasks.cancel();
-        peers.keys().zip(results).try_for_each(|(name, result)| {
+        let is_standby = |name: &str| file.listed_hosts.iter().any(|host| host.is_standby && host.name == name);
+        let mut results = Vec::from_iter(peers.keys().zip(results));
+        results.retain(|(name, result)| {
+            !(is_standby(name) && matches!(result, Err(Conflict::Unchecked(Error::Unreachable { .. }))))
+        });
+        results.into_iter().try_for_each(|(name, result)| {
             result.map_err(|conflict| {
                 Refusal::Unstartable(format!(
                     "host {name} {conflict}; complete each stage of [security], and each step of a rotation, on all \

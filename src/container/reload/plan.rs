@@ -358,8 +358,10 @@ fn membership_risks(old: &RunningBroker, new: &Broker, changes: &[KeyChange]) ->
             return is_changed("dLegerPeers").then(|| format!("{member} leaves the group"));
         }
         let is_voter = old.voters.as_ref().is_some_and(|voters| voters.contains(&member));
-        (is_voter && is_changed("raft.learners") && new_group.learners.contains(&member.0))
-            .then(|| format!("{member} loses its vote"))
+        (is_voter
+            && (is_changed("raft.learners") || is_changed("raft.standbys"))
+            && new_group.learners.contains(&member.0))
+        .then(|| format!("{member} loses its vote"))
     };
     let mut risks = Vec::from_iter(old_group.peers.iter().map(|peer| MemberId(peer.member)).filter_map(risk));
     for member in old.config.peer_history.dropped.iter().map(|peer| MemberId(peer.member)) {

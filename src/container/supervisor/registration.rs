@@ -57,6 +57,10 @@ pub(crate) fn registration(
 
 /// Tells the NameServers that a broker was stopped on purpose, so that they do not report its name as missing.
 pub(super) async fn announce_removal(shared: &Shared, config: &mqcontainer_config::Broker) {
+    // No NameServer knows a standby, and its removal says nothing about the main site's replicas.
+    if config.is_standby() {
+        return;
+    }
     let admin = shared.admin_client(config);
     for error in admin.with_timeout(FORGET_TIMEOUT).forget_missing_broker(&config.identity.name).await {
         tracing::warn!(

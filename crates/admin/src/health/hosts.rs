@@ -121,14 +121,19 @@ pub(super) struct Listing {
 }
 
 impl AdminClient {
-    /// Asks one broker for each version of a cluster file. The list grows with the cluster, so not all of them send it.
+    /// Returns the hosts that are no standbys.
     pub(super) async fn fetch_listings(&self, reports: &[&BrokerReport]) -> Vec<Listing> {
+        self.fetch_listings_and_standbys(reports).await.0
+    }
+
+    /// Asks one broker for each version of a cluster file. The list grows with the cluster, so not all of them send it.
+    pub(super) async fn fetch_listings_and_standbys(&self, reports: &[&BrokerReport]) -> (Vec<Listing>, Vec<Listing>) {
         let mut sources = BTreeMap::new();
         for report in reports.iter().filter(|report| report.release.is_some() && report.runtime.is_ok()) {
             sources.extend(report.cluster_host.as_ref().map(|host| (&host.file_digest, &report.broker)));
         }
         let queries = Vec::from_iter(sources.into_values().map(|broker| self.fetch_listings_of(broker)));
-        concurrently(queries).await.concat()
+        concurrently(queries).await.into_iter().flatten().partition(|listing| !listing.host.is_standby)
     }
 
     /// Asks one broker of each process that shares its machine with a failed broker which brokers it has started.
@@ -178,7 +183,8 @@ impl Health {
     #[doc(hidden)]
     pub fn fall_back_on_hosts(&mut self, hosts: Vec<ListedHost>) {
         if self.listings.is_empty() {
-            self.listings.extend(hosts.into_iter().map(|host| Listing { cluster: String::new(), host }));
+            let hosts = hosts.into_iter().filter(|host| !host.is_standby);
+            self.listings.extend(hosts.map(|host| Listing { cluster: String::new(), host }));
         }
     }
 

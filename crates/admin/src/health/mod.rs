@@ -20,6 +20,7 @@ mod retired;
 mod rules;
 mod security;
 mod sharing;
+mod standby;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -55,6 +56,7 @@ pub use security::describe_missed_hosts;
 pub use sharing::{
     BrokerSharing, ContainerSharing, Exhaustion, Resource, SHARING_FIELD, SharedResources, SharingReport, Usage,
 };
+pub use standby::StandbyHealth;
 pub use store::describe_store_findings;
 
 /// The state of a cluster.
@@ -73,6 +75,10 @@ pub struct Health {
     pub brokers: Vec<BrokerHealth>,
     /// The masters and slaves that should be registered but are not, as a NameServer last saw them, sorted by name.
     pub missing_brokers: Vec<Broker>,
+    /// The standby hosts, as the masters see them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
+    pub standbys: Vec<StandbyHealth>,
     /// All findings, in the order in which they were made. The three lists of sentences repeat their descriptions for
     /// the library's users and for JSON, so only `add_findings` may extend any of them.
     #[serde(skip)]
@@ -93,7 +99,7 @@ pub struct Health {
     /// The others of them, which do not respond.
     #[serde(skip)]
     stopped_brokers: Vec<BrokerHealth>,
-    /// The hosts of the brokers' cluster files.
+    /// The hosts of the brokers' cluster files, without the standbys.
     #[serde(skip)]
     listings: Vec<hosts::Listing>,
     /// The incarnation of the running process that has had a broker at each address. It is queried only if one is down.
@@ -359,7 +365,8 @@ impl AdminClient {
         let unregistered = membership.replicas_of_missing_names();
         let (reports, mut waiting) = tokio::join!(reports, self.fetch_waiting_replicas(&unregistered));
         let all_reports = Vec::from_iter(reports.iter().chain(&waiting));
-        health.listings = self.fetch_listings(&all_reports).await;
+        let (listings, standby_hosts) = self.fetch_listings_and_standbys(&all_reports).await;
+        health.listings = listings;
         retired::drop_retired_replicas(&mut membership, &all_reports, &health.listings);
         // The loss of a NameServer is reported above.
         let permissions = self.write_permissions().await.value;
@@ -401,6 +408,7 @@ impl AdminClient {
         health.add_findings(reports.chunk_by(|a, b| a.broker.name == b.broker.name).filter_map(restore::check_restore));
         health.add_findings(rules::check_processes(&reports, self.now()));
         health.add_findings(placement::check_placement(&reports));
+        self.check_standbys(&mut health, &reports, &standby_hosts).await;
         health.processes_by_address = self.fetch_processes_by_address(&health).await;
         health.add_reachability(reports.iter().chain(&waiting).filter_map(|report| report.reachability.clone()));
         self.fetch_reachability_of_other_hosts(&mut health).await;

@@ -92,9 +92,11 @@ impl BrokerReport {
         }
     }
 
-    /// Returns the member numbers in `dLegerPeers`.
+    /// Returns the member numbers in `dLegerPeers`, without the standbys.
     pub(super) fn peers(&self) -> Option<Vec<u32>> {
-        Some(self.config.get("dLegerPeers")?.split(';').filter_map(Peer::parse).map(|peer| peer.member).collect())
+        let standbys = self.members("raft.standbys");
+        let members = self.config.get("dLegerPeers")?.split(';').filter_map(Peer::parse).map(|peer| peer.member);
+        Some(members.filter(|member| !standbys.contains(member)).collect())
     }
 
     /// `preferred` is the `preferredLeaderId` of the group.

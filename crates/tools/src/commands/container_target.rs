@@ -29,6 +29,8 @@ pub struct LocalContainer {
     pub address: Option<String>,
     /// The host of a cluster file on which the command must act.
     pub host: Option<ClusterHost>,
+    /// Whether that host is a standby.
+    pub is_standby: bool,
     /// The connection settings of the configuration, which are used unless the user gives others.
     pub cluster: LocalCluster,
 }

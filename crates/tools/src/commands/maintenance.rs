@@ -64,6 +64,9 @@ pub fn run(arguments: &Arguments, local: Option<LocalContainer>, host_env: &Host
 async fn begin(arguments: &Arguments, target: &Target, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let container = &target.address;
     let plan = admin.check_maintenance(container).await?;
+    for host in &plan.skipped_standbys {
+        out.note(format_args!("note: skipped the standby {host}, which a maintenance does not need"));
+    }
     let mut risks = Vec::new();
     for (name, reason) in &plan.immovable {
         out.note(format_args!("warning: the master of {name} cannot move, because {reason}"));

@@ -102,7 +102,17 @@ fn print_status(status: &Status, out: &mut Output) -> Result<(), Error> {
         list.iter().try_for_each(|entry| out.line(format!("- {entry}")))?;
     }
     out.section(&containers::table(&status.containers))?;
+    out.section(&standby_table(health))?;
     out.section(&broker_table(health.expected_brokers()))
+}
+
+fn standby_table(health: &Health) -> Table {
+    let mut table = Table::new(&["STANDBY", "ADDRESS", ">LAG", "STATE"]);
+    for standby in &health.standbys {
+        let state = if standby.is_connected { "connected" } else { "absent" };
+        table.row(&[&standby.label(), &standby.address, &standby.lag_text(), &state]);
+    }
+    table
 }
 
 /// Returns a table with one row per broker, in name order.

@@ -47,6 +47,16 @@
  * @property {?string} fullest_broker
  * @property {boolean} rates_complete
  * @property {boolean} lag_complete
+ * @property {Standby[]} standbys
+ */
+
+/**
+ * @typedef {object} Standby
+ * @property {?string} host
+ * @property {string} address
+ * @property {boolean} is_connected
+ * @property {number} lag_seconds
+ * @property {boolean} is_lower_bound
  */
 
 /** @typedef {Summary & ClusterFacts} ClusterOverview */

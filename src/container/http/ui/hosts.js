@@ -7,7 +7,7 @@ import * as format from './format.js';
 import { link } from './route.js';
 import { plainCard } from './table.js';
 
-/** @import { Host, Replica } from './api.js' */
+/** @import { Host, Replica, Standby } from './api.js' */
 /** @import { Column } from './table.js' */
 
 const HOSTS_MAX = 500;
@@ -39,7 +39,7 @@ function replicaLink(replica, text) {
   return html('a', { class: `replica ${tone} ${role ?? state}`, href, title, 'aria-label': title }, text);
 }
 
-/** @type {(host: Host) => Element} */
+/** @type {(host: Pick<Host, 'name' | 'address'>) => Element} */
 const hostLabel = ({ name, address }) =>
   html('div', { class: 'host', title: address }, span('name', name ?? address), name && span('address', address));
 
@@ -84,6 +84,25 @@ function grid(hosts, total) {
     tone: (/** @type {Host} */ host) => HOST_TONES[host.state],
   };
   return plainCard(table, hosts, total, isWide || hosts.length < total ? null : span('muted', LEGEND));
+}
+
+/** @type {Column<Standby>[]} */
+const STANDBY_COLUMNS = [
+  { title: 'Host', cell: ({ host, address }) => hostLabel({ name: host, address }) },
+  { title: 'State', cell: (it) => (it.is_connected ? span('state ok', 'connected') : span('state warning', 'absent')) },
+  { title: 'Lag', isNumber: true, cell: (it) => `${it.is_lower_bound ? 'at least ' : ''}${it.lag_seconds.toFixed(1)} s` },
+];
+
+/** @param {Standby[]} standbys */
+export function standbyCards(standbys) {
+  const table = {
+    kind: 'standbys',
+    title: 'Standbys',
+    empty: 'There is no standby.',
+    columns: STANDBY_COLUMNS,
+    tone: (/** @type {Standby} */ standby) => (standby.is_connected ? 'ok' : 'warning'),
+  };
+  return standbys.length > 0 ? [plainCard(table, standbys)] : [];
 }
 
 export async function hostsCard() {

@@ -6,7 +6,7 @@ import { areaChart, meter } from './chart.js';
 import { brokerView, groupView, topicView } from './details.js';
 import { div, html, span } from './dom.js';
 import * as format from './format.js';
-import { hostsCard } from './hosts.js';
+import { hostsCard, standbyCards } from './hosts.js';
 import * as lists from './lists.js';
 import { messagesView, messageView } from './messages.js';
 import { sharingView } from './sharing.js';
@@ -104,7 +104,7 @@ async function overviewView(_route, context) {
     return [tiles(context), brokers, div('columns', groups, topics)];
   }
   const [hosts, groups, topics] = await Promise.all([hostsCard(), summary(lists.GROUPS), summary(lists.TOPICS)]);
-  return [tiles(context), hosts, div('columns', groups, topics)];
+  return [tiles(context), hosts, ...standbyCards(context.cluster.standbys), div('columns', groups, topics)];
 }
 
 /** @param {Route} route */

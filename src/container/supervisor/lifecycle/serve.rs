@@ -115,7 +115,7 @@ impl LifecycleTask {
         // `DLedgerRoleChangeHandler`). With `enableSlaveActingMaster`, the update is nevertheless passed to
         // the registrar (the task that talks to the NameServers), marked as pre-online, so that the
         // registrar queries the members of this broker's group.
-        if is_online || self.config.group.acting_master {
+        if is_online && !self.config.is_standby() || self.config.group.acting_master {
             self.shared.registrar.update(registration(&self.shared, &self.config, started, is_online)).await;
         }
     }
@@ -153,7 +153,9 @@ impl LifecycleTask {
             tracing::info!(broker = %self.label, "joined its group");
             // A broker that goes online with a diverged log must not appear ready in between.
             self.publish_divergence(started);
-            self.shared.registrar.update(registration(&self.shared, &self.config, started, is_online)).await;
+            if !self.config.is_standby() {
+                self.shared.registrar.update(registration(&self.shared, &self.config, started, is_online)).await;
+            }
             self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_online);
         }
         self.publish_pre_online_reason(waiting_for);

@@ -174,7 +174,8 @@ impl LifecycleTask {
             gate.open(started.handle.clone());
         }
         let registration = registration(&self.shared, &self.config, started, is_online);
-        if is_online {
+        // A standby never registers, so that no route leads to it.
+        if is_online && !self.config.is_standby() {
             self.shared.registrar.update_and_wait(registration).await;
         } else if self.config.group.acting_master {
             // The registrar does not register a pre-online broker. It only queries the members of the broker's group.

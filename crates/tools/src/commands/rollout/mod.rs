@@ -16,7 +16,7 @@ mod restart;
 mod survey;
 #[cfg(test)]
 mod tests;
-mod wait;
+pub(super) mod wait;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -39,6 +39,8 @@ struct Host {
     address: String,
     /// The checksum of the command's copy of the file.
     file_digest: String,
+    /// Whether it is a standby, which the other hosts never wait for.
+    is_standby: bool,
     admin: AdminClient,
 }
 
@@ -57,7 +59,7 @@ pub fn run(arguments: &Arguments, containers: &[LocalContainer], host_env: &Host
                 return Err(Error::Failed("--all needs a cluster file, which has a table [hosts]".to_owned()));
             };
             let admin = arguments.target.settings(Some(container), host_env)?.admin_client();
-            hosts.insert(name.clone(), Host { name, address, file_digest, admin });
+            hosts.insert(name.clone(), Host { name, address, file_digest, is_standby: container.is_standby, admin });
         }
         out.set_target(format!("the hosts {}", Vec::from_iter(hosts.keys().cloned()).join(", ")));
         roll_out(arguments, &hosts, out).await
@@ -79,6 +81,11 @@ async fn roll_out(arguments: &Arguments, hosts: &Hosts, out: &mut Output) -> Res
     }
     if applied.is_ok() && !arguments.dry_run {
         report_remaining_faults(&plan, hosts, out).await;
+    }
+    for (name, error) in &plan.absent_standbys {
+        out.note(format_args!(
+            "warning: skipped the standby {name} ({error}); start it with this file, or repeat the command if it runs"
+        ));
     }
     plan.omissions(arguments.restart).iter().for_each(|omission| out.warn_incomplete(omission));
     let summary = plan.summary(arguments.dry_run);

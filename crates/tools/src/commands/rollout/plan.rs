@@ -18,6 +18,9 @@ pub(super) struct Plan {
     pub hosts: Vec<HostPlan>,
     /// The error of each other host, by name.
     pub unreachable: BTreeMap<String, String>,
+    /// The same for the standbys, whose absence prevents nothing.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub absent_standbys: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -130,7 +133,8 @@ impl Plan {
             lines.push(format!("host {}:", host.name));
             lines.extend(host.lines().iter().map(|line| format!("  {line}")));
         }
-        lines.extend(self.unreachable.keys().map(|name| format!("host {name}: skipped, because it does not respond")));
+        let skipped = self.unreachable.keys().chain(self.absent_standbys.keys());
+        lines.extend(skipped.map(|name| format!("host {name}: skipped, because it does not respond")));
         lines
     }
 

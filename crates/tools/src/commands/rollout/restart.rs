@@ -83,7 +83,8 @@ async fn wait_for_others(
     out: &mut Output,
 ) -> Result<Assessment, Error> {
     // If this host has failed too, its restart may be the remedy.
-    let others = Vec::from_iter(hosts.values().filter(|other| other.name != host.name && failure(state).is_none()));
+    let others =
+        Vec::from_iter(hosts.values().filter(|it| it.name != host.name && !it.is_standby && failure(state).is_none()));
     let mut wait = Wait::new(PEERS_TIMEOUT);
     loop {
         let problems = join_all(others.iter().map(|other| problem_of(other, state))).await;

@@ -33,7 +33,14 @@ pub(super) async fn survey(hosts: &Hosts, arguments: &Arguments, out: &mut Outpu
         for (name, answer) in hosts.keys().zip(for_all(hosts.values(), ask).await?) {
             match answer {
                 Answer::Planned(host) => plan.hosts.push(*host),
+                // A standby may take hours for the first copy of a broker that a reload has added.
+                Answer::Busy if hosts[name].is_standby => {
+                    plan.absent_standbys.insert(name.clone(), "it is starting or reloading".to_owned());
+                }
                 Answer::Busy => busy = Some(name),
+                Answer::Silent(error) if hosts[name].is_standby => {
+                    plan.absent_standbys.insert(name.clone(), error.to_string());
+                }
                 Answer::Silent(error) => drop(plan.unreachable.insert(name.clone(), error.to_string())),
             }
         }

@@ -10,27 +10,27 @@ use crate::commands::{Error, Output};
 pub(super) const PEERS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a host may take to open its stores and catch up, or to finish an earlier reload.
-pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(600);
+pub(in crate::commands) const READY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How long the command waits at its end for a healthy cluster.
 pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(super) struct Wait {
+pub(in crate::commands) struct Wait {
     clock: SystemClock,
     deadline: Duration,
     last_reason: String,
 }
 
 impl Wait {
-    pub(super) fn new(timeout: Duration) -> Wait {
+    pub(in crate::commands) fn new(timeout: Duration) -> Wait {
         let clock = SystemClock::new();
         Wait { deadline: clock.monotonic() + timeout, clock, last_reason: String::new() }
     }
 
     /// Sleeps until the next poll. After the deadline, it fails with the `reason` for the wait.
-    pub(super) async fn pause(&mut self, reason: String, out: &mut Output) -> Result<(), Error> {
+    pub(in crate::commands) async fn pause(&mut self, reason: String, out: &mut Output) -> Result<(), Error> {
         if self.clock.monotonic() >= self.deadline {
             return Err(Error::Failed(reason));
         }

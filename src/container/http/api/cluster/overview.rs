@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use mqcontainer_admin::internal::StandbyHealth;
 use mqcontainer_admin::{BrokerHealth, ClientImpact, Finding, FindingKind, Inventory, Subject};
 use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::ids::Millis;
@@ -38,6 +39,7 @@ pub(super) struct Overview {
     disk_used_ratio: Option<f64>,
     fullest_broker: Option<String>,
     name_servers: Vec<NameServer>,
+    standbys: Vec<StandbyHealth>,
 }
 
 pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
@@ -97,6 +99,7 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
         disk_used_ratio: fullest.map(|(ratio, _)| ratio),
         fullest_broker: fullest.map(|(_, name)| name.clone()),
         name_servers: health.namesrvs.iter().map(name_server).collect(),
+        standbys: health.standbys.clone(),
     })
 }
 
