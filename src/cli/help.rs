@@ -14,7 +14,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Messaging commands", &["send", "read", "trace", "topic", "group", "dlq", "definitions"]),
     ("Monitoring and benchmark commands", &["status", "top", "doctor", "health", "support-bundle", "bench"]),
     ("Security commands", &["secure", "user", "acl"]),
-    ("Backup and migration commands", &["backup", "restore", "archive", "import"]),
+    ("Backup and migration commands", &["backup", "restore", "standby", "archive", "import"]),
     (
         "Java-compatible commands",
         &["mqadmin", "mqnamesrv", "mqbroker", "mqproxy", "mqcontroller", "mqbrokercontainer", "mqshutdown"],

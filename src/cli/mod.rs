@@ -23,7 +23,7 @@ use mqcontainer_config::{Errors, HostChoice};
 use mqcontainer_env::{Clock, Program, SystemClock, SystemDisk};
 use mqcontainer_observe::{build_info, catalogue, logs};
 use mqcontainer_protocol::ids::Millis;
-use mqcontainer_tools::commands::{CONFIG_HELP, config_option, maintenance, reload, rollout};
+use mqcontainer_tools::commands::{CONFIG_HELP, config_option, maintenance, reload, rollout, standby};
 use mqcontainer_tools::{archive, backup, bench, commands, import, mqadmin, secure};
 
 use self::check::{check, expand};
@@ -118,6 +118,8 @@ enum Command {
     #[command(arg(config_option()), arg(host_option()))]
     Restore(backup::RestoreArguments),
     #[command(arg(config_option()), arg(host_option()))]
+    Standby(Box<standby::Arguments>),
+    #[command(arg(config_option()), arg(host_option()))]
     Archive(archive::Arguments),
     Secure(secure::Arguments),
     Mqadmin(mqadmin::Arguments),
@@ -181,6 +183,7 @@ pub fn main() -> ExitCode {
         Command::Import(arguments) => import(&arguments),
         Command::Backup(arguments) => run_store_command(file, |context| backup::run_backup(&arguments, context)),
         Command::Restore(arguments) => run_store_command(file, |context| backup::run_restore(&arguments, context)),
+        Command::Standby(arguments) => run_standby(&arguments, file),
         Command::Archive(arguments) => run_store_command(file, |context| archive::run(&arguments, context)),
         Command::Secure(arguments) => secure(&arguments),
         Command::Mqadmin(arguments) => run_mqadmin(&arguments, log_filter),
@@ -407,6 +410,24 @@ fn run_store_command(
         })),
         Err(errors) => report_config_errors(&errors),
     }
+}
+
+/// Runs the `standby` subcommand.
+fn run_standby(arguments: &standby::Arguments, file: ConfigFile<'_>) -> ExitCode {
+    let host_env = container::host_env();
+    let outcome = match &arguments.command {
+        standby::Command::Verify(verify) => {
+            container_of(file.or_any_host(), &host_env).map(|local| standby::verify(verify, &local.cluster, &host_env))
+        }
+        standby::Command::Promote(promote) => load_for_stores(file, &host_env).and_then(|config| {
+            let site = standby::Site { path: file.path(), config: &config, host_env: &host_env };
+            Ok(standby::promote(promote, &site, &container_of(file, &host_env)?))
+        }),
+        standby::Command::Drill(drill) => load_config(file, &host_env).map(|(config, _)| {
+            standby::drill(drill, &standby::Site { path: file.path(), config: &config, host_env: &host_env })
+        }),
+    };
+    outcome.map_or_else(|errors| report_config_errors(&errors), shell_exit_code)
 }
 
 /// Runs the `secure` subcommand, which creates credentials and certificates, and prints the settings that use them.

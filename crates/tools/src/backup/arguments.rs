@@ -80,6 +80,22 @@ pub struct RestoreArguments {
     pub(super) json: bool,
 }
 
+impl RestoreArguments {
+    /// Returns a confirmed `restore --new-group` of all brokers, from a backup or else in place.
+    pub(crate) fn confirmed_new_group(backup: Option<PathBuf>) -> RestoreArguments {
+        RestoreArguments {
+            in_place: backup.is_none(),
+            dir: backup,
+            broker: Vec::new(),
+            new_group: true,
+            rename: false,
+            dry_run: false,
+            yes: true,
+            json: false,
+        }
+    }
+}
+
 /// Returns the name by which `--broker` selects exactly this broker.
 pub(crate) fn label(broker: &Broker) -> String {
     format!("{}/{}", broker.identity.name, broker.identity.id)

@@ -33,6 +33,7 @@ pub mod reload;
 mod retention;
 pub mod rollout;
 mod send;
+pub mod standby;
 mod status;
 mod support_bundle;
 mod top;

@@ -1,0 +1,90 @@
+//! Whether the main site still serves. Its replicas are asked directly, because its NameServers may be lost.
+
+use futures_util::future::join_all;
+use mqcontainer_admin::{AdminClient, Broker, Error as AdminError};
+use mqcontainer_protocol::body::condition::{Condition, Participation};
+use mqcontainer_protocol::body::hosts::ListedHost;
+use mqcontainer_protocol::headers::operations::runtime_key;
+
+/// What a replica on another host has answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    Silent,
+    /// It runs, and is not the master.
+    Follower,
+    Master,
+    /// It runs, but has not told its role.
+    Unknown,
+}
+
+/// A replica on another host.
+pub(super) struct Replica<'a> {
+    pub host: &'a ListedHost,
+    pub name: &'a str,
+    pub answer: Answer,
+}
+
+pub(super) async fn ask<'a>(admin: &AdminClient, hosts: impl Iterator<Item = &'a ListedHost>) -> Vec<Replica<'a>> {
+    let replicas = hosts.flat_map(|host| host.replicas.iter().map(move |(name, address)| (host, name, address)));
+    let queries =
+        replicas.map(async |(host, name, address)| Replica { host, name, answer: role(admin, address).await });
+    join_all(queries).await
+}
+
+async fn role(admin: &AdminClient, address: &str) -> Answer {
+    let runtime = match admin.runtime_info(&Broker::from_address(address)).await {
+        Ok(runtime) => runtime,
+        Err(AdminError::Unreachable { .. }) => return Answer::Silent,
+        Err(_) => return Answer::Unknown,
+    };
+    let json: Option<String> = runtime.get(runtime_key::CONDITION);
+    match json.and_then(|json| serde_json::from_str::<Condition>(&json).ok()) {
+        Some(condition) if condition.participation == Participation::Master => Answer::Master,
+        Some(_) => Answer::Follower,
+        None => Answer::Unknown,
+    }
+}
+
+/// Returns why the standby must not be promoted. A running majority counts, because it may be electing a master.
+pub(super) fn obstacle(replicas: &[Replica<'_>]) -> Option<String> {
+    replicas.iter().find_map(|Replica { host, name, answer }| {
+        let voters = || replicas.iter().filter(|it| it.name == *name && !it.host.is_standby);
+        let running = voters().filter(|it| it.answer != Answer::Silent).count();
+        match answer {
+            Answer::Master => Some(format!("host {} is the master of {name}", host.name)),
+            Answer::Unknown => Some(format!("{name} runs on host {}, and does not report its role", host.name)),
+            Answer::Follower
+                if 2 * running > voters().count() && replicas.iter().all(|it| it.answer != Answer::Master) =>
+            {
+                Some(format!("a majority of the replicas of {name} is running, and can elect a master"))
+            }
+            Answer::Follower | Answer::Silent => None,
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Answer::{Follower, Master, Silent, Unknown};
+    use super::*;
+
+    #[test]
+    fn only_a_site_that_cannot_have_a_master_may_be_replaced() {
+        let host = |name: &str| ListedHost { name: name.to_owned(), is_standby: name == "t", ..ListedHost::default() };
+        let hosts = ["a", "b", "c", "t"].map(host);
+        for (answers, expected) in [
+            ([Silent, Silent, Silent, Silent], None),
+            ([Follower, Silent, Silent, Follower], None),
+            ([Follower, Follower, Master, Silent], Some("host c is the master")),
+            ([Silent, Silent, Silent, Master], Some("host t is the master")),
+            ([Follower, Silent, Follower, Silent], Some("a majority")),
+            ([Silent, Unknown, Silent, Silent], Some("x runs on host b")),
+        ] {
+            let replicas =
+                Vec::from_iter(hosts.iter().zip(answers).map(|(host, answer)| Replica { host, name: "x", answer }));
+            let found = obstacle(&replicas);
+            assert_eq!(found.is_some(), expected.is_some(), "{answers:?}");
+            assert!(found.unwrap_or_default().starts_with(expected.unwrap_or_default()), "{answers:?}");
+        }
+    }
+}

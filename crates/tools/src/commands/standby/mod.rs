@@ -1,0 +1,133 @@
+//! `mqcontainer standby`: promotes the standby of a cluster file, rehearses that on a copy, or proves its copy complete.
+//!
+//! A promotion and a drill both derive a cluster file that has only the standby, and then run `restore --new-group`.
+
+mod drill;
+mod main_site;
+mod promote;
+mod verify;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clap::{Args, Subcommand};
+use mqcontainer_config::{Config, DrillSite, HostChoice, HostEnv, promoted_file};
+use mqcontainer_env::{Clock, Disk, SystemClock, SystemDisk};
+use mqcontainer_protocol::ids::Millis;
+use mqcontainer_store::file_names::PROMOTED_OFFSETS;
+
+pub use self::drill::run as drill;
+pub use self::promote::run as promote;
+pub use self::verify::run as verify;
+use super::{Error, Outcome};
+use crate::backup::{self, RestoreArguments};
+use crate::connection::LocalCluster;
+
+const EXAMPLES: &str = "\
+Examples:
+  mqcontainer standby promote -c cluster.toml --host s --dry-run
+  mqcontainer standby drill /backup/monday /tmp/drill -c cluster.toml --host s
+  mqcontainer standby verify -c cluster.toml";
+
+/// Promote a standby host, rehearse that on a copy, or verify that it has everything
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Arguments {
+    /// What to do.
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+#[expect(missing_docs, reason = "clap would use the comment as help text")]
+#[derive(Subcommand)]
+pub enum Command {
+    /// Make this standby a site of its own, after the main site was lost or stopped
+    Promote(promote::Arguments),
+    /// Promote a backup of the standby in a new directory, without any contact with the cluster
+    Drill(drill::Arguments),
+    /// Before a planned switch, prove that the main site is read-only and that the standby has everything
+    Verify(verify::Arguments),
+}
+
+/// The host on which a command acts.
+pub struct Site<'a> {
+    /// The cluster file.
+    pub path: &'a Path,
+    /// What that file means for the host.
+    pub config: &'a Config,
+    /// The environment of the process.
+    pub host_env: &'a HostEnv,
+}
+
+/// The cluster file of the promoted host.
+struct Promoted {
+    text: String,
+    config: Config,
+}
+
+impl Site<'_> {
+    fn host(&self) -> Result<&str, Error> {
+        let host = self.config.cluster_host.as_ref().map(|host| host.name.as_str());
+        host.ok_or_else(|| Error::Failed("a standby needs a cluster file, which has a table [hosts]".to_owned()))
+    }
+
+    fn no_standby_error(&self) -> Error {
+        let host = self.host().unwrap_or_default();
+        Error::Failed(format!(
+            "host {host} has no standby = true in {}; name the standby with --host",
+            self.path.display()
+        ))
+    }
+
+    fn read(&self, path: &Path) -> Result<String, Error> {
+        let content = (self.host_env.read)(path).map_err(file_error("read", path))?;
+        String::from_utf8(content).map_err(|error| Error::Failed(format!("{}: {error}", path.display())))
+    }
+
+    /// Derives the promoted file from `former`, and checks that it works at `path` and leads to no former member.
+    fn promoted(&self, former: &str, path: &Path, drill: Option<DrillSite<'_>>) -> Result<Promoted, Error> {
+        let host = self.host()?;
+        let text = promoted_file(former, host, drill).map_err(Error::Failed)?;
+        let (config, _) =
+            Config::load_host(path, text.as_bytes(), HostChoice::Named(host), self.host_env).map_err(|errors| {
+                Error::Failed(format!("nothing was changed, because the new file would be invalid: {errors}"))
+            })?;
+        let has_peers =
+            |broker: &&mqcontainer_config::Broker| broker.dledger.as_ref().is_none_or(|it| it.peers.len() > 1);
+        if let Some(broker) = config.brokers.iter().find(has_peers) {
+            let name = &broker.identity.name;
+            return Err(Error::Failed(format!("an included file sets dLegerPeers of {name}; remove that key first")));
+        }
+        Ok(Promoted { text, config })
+    }
+
+    /// Makes the stores of `config` a new group, from a backup or else in place.
+    fn found_group(&self, config: &Config, backup: Option<PathBuf>) -> Result<Outcome, Error> {
+        let context = backup::Context {
+            disk: Arc::new(SystemDisk),
+            host_env: self.host_env,
+            brokers: &config.brokers,
+            other_hosts: Vec::new(),
+            bucket: config.archive.bucket.as_ref(),
+            controller_file: None,
+            local_cluster: LocalCluster::default(),
+            now: now(),
+        };
+        let outcome = backup::run_restore(&RestoreArguments::confirmed_new_group(backup), &context)?;
+        // The broker fills this file at its start, and then holds back the consumers that were ahead of the copy.
+        for broker in &config.brokers {
+            let path = broker.store.config_dir().join(PROMOTED_OFFSETS);
+            SystemDisk.replace(&path, &[], None).map_err(file_error("write", &path))?;
+        }
+        Ok(outcome)
+    }
+}
+
+fn now() -> Millis {
+    Millis(SystemClock::new().now_millis())
+}
+
+fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+    move |error| Error::Failed(format!("cannot {action} {}: {error}", path.display()))
+}
