@@ -9,7 +9,7 @@
 groups:
   - name: mqcontainer
     rules:
-      # The first three rules refer to themselves, to remember a container for as long as it cannot be scraped.
+      # The first four rules refer to themselves, to remember a container for as long as it cannot be scraped.
       - record: mqcontainer:host
         expr: >-
           max by (job, namespace, service, instance, host_name) (mqcontainer_host_info)
@@ -21,20 +21,26 @@ groups:
           max by (job, namespace, service, instance) (mqcontainer_maintenance)
           or (mqcontainer:maintenance and on (job, namespace, service, instance) up == 0)
 
+      # No client uses a standby host, so the rules about outages leave it out.
+      - record: mqcontainer:standby
+        expr: >-
+          max by (job, namespace, service, instance) (mqcontainer_standby_host) == 1
+          or (mqcontainer:standby and on (job, namespace, service, instance) up == 0)
+
       - record: mqcontainer:replica_up
         expr: >-
           max by (job, namespace, service, instance, cluster, node_id, broker_id) (mqcontainer_broker_up)
           or (0 * mqcontainer:replica_up and on (job, namespace, service, instance) up == 0)
 
       - record: mqcontainer:replica_down
-        expr: mqcontainer:replica_up == 0
+        expr: mqcontainer:replica_up == 0 unless on (job, namespace, service, instance) mqcontainer:standby
 
       # The broker names without a master that accepts messages. Only a master exports mqcontainer_replicas_expected. If
       # none is scraped, a connected slave shows that one runs. A master that hangs stops exporting that metric, but may
       # keep its slaves connected.
       - record: mqcontainer:broker_unavailable
         expr: >-
-          group by (job, namespace, service, cluster, node_id) (mqcontainer:replica_up)
+          group by (job, namespace, service, cluster, node_id) (mqcontainer:replica_up unless on (job, namespace, service, instance) mqcontainer:standby)
           unless on (job, namespace, service, cluster, node_id) (mqcontainer_broker_up == 1 and mqcontainer_replicas_expected)
           unless on (job, namespace, service, cluster, node_id) (
             mqcontainer_following == 1
@@ -44,7 +50,9 @@ groups:
       # The broker names whose replicas or scrape targets were all removed.
       - record: mqcontainer:broker_gone
         expr: >-
-          group by (job, namespace, service, cluster, node_id) (last_over_time(mqcontainer_broker_up[1d]))
+          group by (job, namespace, service, cluster, node_id) (
+            last_over_time(mqcontainer_broker_up[1d]) unless on (job, namespace, service, instance) last_over_time(mqcontainer_standby_host[1d]) == 1
+          )
           unless on (job, namespace, service, cluster, node_id) mqcontainer:replica_up
 
       # A process that is back before the next scrape never appears to be down.
@@ -153,6 +161,7 @@ groups:
       - alert: HostCutOff
         expr: >-
           max by (job, namespace, service, instance) (mqcontainer_host_cut_off) == 1
+          unless on (job, namespace, service, instance) mqcontainer:standby
           unless on (job, namespace, service, instance) (mqcontainer:replica_up and on (job, namespace, service, cluster) ALERTS{alertname="BrokerDown"})
         for: 1m
         labels:
@@ -166,6 +175,7 @@ groups:
       - alert: MastersUnreachable
         expr: >-
           max by (job, namespace, service, instance) (mqcontainer_unreachable_masters > 0 or mqcontainer_unlisted_masters > 0)
+          unless on (job, namespace, service, instance) mqcontainer:standby
           unless on (job, namespace, service, instance) (mqcontainer:replica_up and on (job, namespace, service, cluster) ALERTS{alertname="BrokerDown"})
         for: 1m
         labels:
@@ -220,6 +230,23 @@ groups:
           host_name: *host_name
         annotations: *broker_restarting
 
+      # The leaders report on a standby, so Prometheus need not reach its site.
+      - alert: StandbyAbsent
+        expr: count by (job, namespace, service, cluster, standby) (mqcontainer_standby_connected == 0)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The standby {{ $labels.standby }} of {{ $labels.cluster }} does not replicate, so its copy is getting older; run mqcontainer status"
+
+      - alert: StandbyBehind
+        expr: max by (job, namespace, service, cluster, standby) (mqcontainer_standby_lag_seconds > 60 and mqcontainer_standby_connected == 1)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The standby {{ $labels.standby }} of {{ $labels.cluster }} is {{ $value | humanizeDuration }} behind, and a promotion would lose that much; check its link and its disk"
+
       # This covers an outage that began while Prometheus was not running.
       - alert: ContainerGone
         expr: >-
@@ -236,6 +263,7 @@ groups:
           up{job="mqcontainer"} == 0
           and on (job, namespace, service) up == 1
           unless on (job, namespace, service, instance) (mqcontainer:maintenance == 1 or mqcontainer:unplanned_restarts)
+          unless on (job, namespace, service, instance) (mqcontainer:standby and on (job, namespace, service) ALERTS{alertname="StandbyAbsent"})
           unless on (job, namespace, service, instance) (mqcontainer:replica_down and on (job, namespace, service, cluster, node_id) mqcontainer:broker_unavailable)
         for: 1m
         labels:
@@ -261,6 +289,7 @@ groups:
         expr: >-
           count by (job, namespace, service, instance) (mqcontainer_broker_up == 0 unless on (job, namespace, service, cluster, node_id) mqcontainer:broker_unavailable)
           unless on (job, namespace, service, instance) (mqcontainer_maintenance == 1 or ALERTS{alertname=~"BrokerRestarting|ContainerRestarting"})
+          unless on (job, namespace, service, instance) (mqcontainer:standby and on (job, namespace, service) ALERTS{alertname="StandbyAbsent"})
         for: 5m
         labels:
           severity: warning
@@ -278,7 +307,9 @@ groups:
           count by (job, namespace, service, cluster) (
             mqcontainer_replicas_in_sync < mqcontainer_replicas_expected
             unless mqcontainer_replicas_expected - mqcontainer_replicas_in_sync
-              <= on (job, namespace, service, cluster, node_id) group_left () count by (job, namespace, service, cluster, node_id) (mqcontainer:replica_down or on (job, namespace, service, instance, node_id, broker_id) mqcontainer:disk_level == 3)
+              <= on (job, namespace, service, cluster, node_id) group_left () count by (job, namespace, service, cluster, node_id) (
+                mqcontainer:replica_down or on (job, namespace, service, instance, node_id, broker_id) (mqcontainer:disk_level == 3 unless on (job, namespace, service, instance) mqcontainer:standby)
+              )
             unless on (job, namespace, service, cluster, node_id) mqcontainer:broker_unavailable
           )
         for: 5m
@@ -300,7 +331,7 @@ groups:
           summary: "Brokers of {{ $labels.cluster }} reach no Controller that leads, so no failover is possible; run mqcontainer status"
 
       - alert: NoNameServer
-        expr: count by (job, namespace, service) (max by (job, namespace, service, instance) (mqcontainer_nameserver_reachable) == 0)
+        expr: count by (job, namespace, service) (max by (job, namespace, service, instance) (mqcontainer_nameserver_reachable) == 0 unless on (job, namespace, service, instance) mqcontainer:standby)
         for: 1m
         labels:
           severity: critical

@@ -570,3 +570,55 @@ tests:
           - exp_labels: { instance: lasting, host_name: lasting, severity: warning }
             exp_annotations:
               summary: "lasting keeps meeting servers with another cluster.id; its log names their addresses and ids"
+
+  - name: a standby that lags, loses its link and stops gives one warning at a time
+    interval: 1m
+    input_series:
+      - { series: 'up{job="mqcontainer",instance="main"}', values: 1x70 }
+      - { series: 'mqcontainer_broker_up{job="mqcontainer",instance="main",cluster="c",node_id="a"}', values: 1x70 }
+      - { series: 'mqcontainer_replicas_expected{job="mqcontainer",instance="main",cluster="c",node_id="a"}', values: 0x70 }
+      - { series: 'mqcontainer_standby_connected{job="mqcontainer",instance="main",cluster="c",node_id="a",standby="n9"}', values: 1x14 0x39 1x15 }
+      - { series: 'mqcontainer_standby_lag_seconds{job="mqcontainer",instance="main",cluster="c",node_id="a",standby="n9"}', values: 90x14 150+60x39 0x15 }
+      - { series: 'up{job="mqcontainer",instance="far"}', values: 1x34 0x19 1x15 }
+      - { series: 'mqcontainer_standby_host{job="mqcontainer",instance="far"}', values: 1x34 stale _x19 1x15 }
+      - { series: 'mqcontainer_broker_up{job="mqcontainer",instance="far",cluster="c",node_id="a"}', values: 1x14 0x19 stale _x19 1x15 }
+      - { series: 'mqcontainer_host_cut_off{job="mqcontainer",instance="far"}', values: 0x14 1x19 stale }
+      - { series: 'mqcontainer_unreachable_masters{job="mqcontainer",instance="far"}', values: 0x14 1x19 stale }
+      - { series: 'mqcontainer_nameserver_reachable{job="mqcontainer",instance="far"}', values: 1x14 0x19 stale }
+    alert_rule_test:
+      - alertname: StandbyBehind
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { job: mqcontainer, cluster: c, standby: n9, severity: warning }
+            exp_annotations:
+              summary: "The standby n9 of c is 1m 30s behind, and a promotion would lose that much; check its link and its disk"
+    promql_expr_test:
+      - { expr: *firing, eval_time: 30m, exp_samples: &absent [{ labels: '{alertname="StandbyAbsent",severity="warning"}', value: 1 }] }
+      - { expr: *firing, eval_time: 50m, exp_samples: *absent }
+      - { expr: 'last_over_time(ALERTS{severity="critical"}[2h])', eval_time: 69m, exp_samples: [] }
+      - { expr: ALERTS, eval_time: 69m, exp_samples: [] }
+
+  - name: a standby neither hides a lagging replica nor an outage, and is no outage in a job of its own
+    interval: 1m
+    input_series:
+      - { series: 'up{service="lag",instance="far"}', values: 1 0x20 }
+      - { series: 'mqcontainer_standby_host{service="lag",instance="far"}', values: 1 stale }
+      - { series: 'mqcontainer_broker_up{service="lag",instance="far",cluster="c",node_id="a"}', values: 1 stale }
+      - { series: 'mqcontainer_broker_up{service="lag",instance="main",cluster="c",node_id="a"}', values: 1x20 }
+      - { series: 'mqcontainer_replicas_expected{service="lag",instance="main",cluster="c",node_id="a"}', values: 2x20 }
+      - { series: 'mqcontainer_replicas_in_sync{service="lag",instance="main",cluster="c",node_id="a"}', values: 1x20 }
+      - { series: 'up{service="outage",instance="main"}', values: 1 0x20 }
+      - { series: 'mqcontainer_broker_up{service="outage",instance="main",cluster="c",node_id="a"}', values: 1 stale }
+      - { series: 'mqcontainer_standby_host{service="outage",instance="far"}', values: 1x20 }
+      - { series: 'mqcontainer_broker_up{service="outage",instance="far",cluster="c",node_id="a"}', values: 1x20 }
+      - { series: 'up{service="alone",instance="far"}', values: 1 0x20 }
+      - { series: 'mqcontainer_standby_host{service="alone",instance="far"}', values: 1 stale }
+      - { series: 'mqcontainer_broker_up{service="alone",instance="far",cluster="c",node_id="a"}', values: 1 stale }
+      - { series: 'mqcontainer_standby_host{service="removed",instance="far"}', values: 1 stale }
+      - { series: 'mqcontainer_broker_up{service="removed",instance="far",cluster="c",node_id="a"}', values: 1 stale }
+    promql_expr_test:
+      - expr: *firing_by_service
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="ReplicaBehind",severity="warning",service="lag"}', value: 1 }
+          - { labels: '{alertname="BrokerDown",severity="critical",service="outage"}', value: 1 }

@@ -493,6 +493,8 @@ families! {
         "Threads; their number does not depend on the number of brokers.";
     HOST_INFO = "mqcontainer_host_info" Gauge Process ["host_name"]
         "1, with the host's name in its cluster file. Absent with other files.";
+    STANDBY_HOST = "mqcontainer_standby_host" Gauge Process []
+        "1 if the cluster file marks this host as a standby. The alerts about outages then leave it out.";
     MAINTENANCE = "mqcontainer_maintenance" Gauge Process []
         "1 while the container is in maintenance, otherwise 0.";
     HOST_CUT_OFF = "mqcontainer_host_cut_off" Gauge Process []

@@ -221,15 +221,17 @@ impl Scraper {
         })
     }
 
-    /// Returns the host's name, which a reload can change, and its maintenance.
+    /// Returns the host's name, which a reload can change, its maintenance, and whether it is a standby.
     fn host_metrics(&self) -> MetricsSource {
         let name = self.process_status.host_name();
         let is_in_maintenance = self.process_status.maintenance().is_on;
+        let is_standby = self.config.is_standby_host();
         Box::new(move |out| {
             if let Some(name) = &name {
                 out.add(&series::HOST_INFO, None, &[name], 1.0);
             }
             out.add(&series::MAINTENANCE, None, &[], bool_sample(is_in_maintenance));
+            out.add(&series::STANDBY_HOST, None, &[], bool_sample(is_standby));
         })
     }
 
