@@ -394,6 +394,7 @@ fn run_store_command(
             disk: Arc::new(SystemDisk),
             host_env: &host_env,
             brokers: &config.brokers,
+            is_cluster_file: config.cluster_host.is_some(),
             other_hosts: Vec::from_iter(
                 config
                     .listed_hosts

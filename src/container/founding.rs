@@ -10,8 +10,10 @@ use mqcontainer_config::Broker;
 use mqcontainer_config::advice::Advice;
 use mqcontainer_env::Tasks;
 use mqcontainer_protocol::body::epochs::EpochEntryCache;
+use mqcontainer_protocol::body::route::BrokerRecord;
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::generation::{CALLER_FIELD, Generation, REPORT_FIELD, ReplicaReport, Stage};
 use mqcontainer_protocol::headers::founding::FoundingFields;
 use mqcontainer_protocol::ids::BrokerIdentity;
 use mqcontainer_protocol::json;
@@ -49,10 +51,32 @@ impl Drop for SurveyClient {
     }
 }
 
+/// What another replica has responded.
+pub(super) struct Answer {
+    response: Response,
+    /// `None` if the response does not show the generation.
+    pub(super) report: Option<ReplicaReport>,
+}
+
+impl Answer {
+    /// Logs of different generations cannot be compared, and only a master or an empty founder must yield to the other.
+    fn for_founder_of(self, generation: Generation) -> Response {
+        match self.report.filter(|report| report.generation != generation) {
+            Some(ReplicaReport { has_data, stage, .. }) => Response::Running(Report {
+                has_held_data: has_data,
+                is_master: stage == Stage::Master,
+                ..Report::default()
+            }),
+            None => self.response,
+        }
+    }
+}
+
 /// Runs the queries of one broker's survey.
 pub(super) struct Surveyor {
     pub(super) config: Arc<Broker>,
-    shared: Arc<Shared>,
+    pub(super) generation: Generation,
+    pub(super) shared: Arc<Shared>,
     broker_client: Client,
     namesrv_and_controller_client: Client,
     _connections: Arc<SurveyClient>,
@@ -73,6 +97,7 @@ impl Surveyor {
         };
         Surveyor {
             config: Arc::clone(config),
+            generation: Generation::FIRST,
             shared: Arc::clone(shared),
             broker_client: survey_client.with_credentials(security.credentials_for_brokers(&config.access)),
             namesrv_and_controller_client: survey_client
@@ -88,6 +113,10 @@ impl Surveyor {
         self.shared.env.clock.monotonic().saturating_sub(self.started_at)
     }
 
+    pub(super) fn with_generation(self, generation: Generation) -> Surveyor {
+        Surveyor { generation, ..self }
+    }
+
     /// Queries all servers once, and returns why this broker, whose state is `own`, must not found its group.
     pub(super) async fn find_obstacle(&mut self, own: Report) -> Option<Obstacle> {
         let name_servers = self.shared.registrar.name_servers()();
@@ -95,13 +124,15 @@ impl Surveyor {
         let (records, known_to_controller) = tokio::join!(join_all(queries), self.query_controllers());
         for (name_server, record) in name_servers.into_iter().zip(records) {
             if let Some(record) = record {
-                self.survey.on_record(name_server, record);
+                self.survey
+                    .on_record(name_server, NameRecord { data_holder: record.data_holder, replicas: record.replicas });
             }
         }
         let addresses = self.survey.addresses(known_to_controller.as_ref().unwrap_or(&self.config.listed_replicas));
-        let responses = join_all(Vec::from_iter(addresses.iter().map(|address| self.query_replica(address)))).await;
-        for (address, response) in addresses.into_iter().zip(responses) {
-            self.survey.on_response(address, response);
+        let queries = addresses.iter().map(|address| self.query_replica(address, /* names_caller */ false));
+        let answers = join_all(Vec::from_iter(queries)).await;
+        for (address, answer) in addresses.into_iter().zip(answers) {
+            self.survey.on_response(address, answer.for_founder_of(self.generation));
         }
         match self.survey.obstacle(own, self.elapsed())? {
             Obstacle::RememberedData(holder) if self.is_lone() => {
@@ -124,12 +155,10 @@ impl Surveyor {
         self.survey.is_lone() && config.replication.total <= 1 && !has_peers && config.controller_mode.is_none()
     }
 
-    async fn query_name_server(&self, address: &str) -> Option<NameRecord> {
+    pub(super) async fn query_name_server(&self, address: &str) -> Option<BrokerRecord> {
         let (client, addresses) = (&self.namesrv_and_controller_client, [address.to_owned()]);
         client.reset_backoff(address);
-        let record =
-            Lookup::new(client, &addresses, QUERY_TIMEOUT).broker_record(&self.config.identity.name).await.value?;
-        Some(NameRecord { data_holder: record.data_holder, replicas: record.replicas })
+        Lookup::new(client, &addresses, QUERY_TIMEOUT).broker_record(&self.config.identity.name).await.value
     }
 
     /// Returns the addresses of the replicas that the Controllers know, unless a cluster file lists them. The Controllers
@@ -143,18 +172,36 @@ impl Surveyor {
         Some(group.in_sync_replicas.into_iter().chain(group.not_in_sync_replicas).map(|it| it.broker_address).collect())
     }
 
-    async fn query_replica(&self, address: &str) -> Response {
+    /// With `names_caller`, a replica of another generation learns of this one.
+    pub(super) async fn query_replica(&self, address: &str, names_caller: bool) -> Answer {
+        const SILENT: Answer = Answer { response: Response::Silent, report: None };
         self.broker_client.reset_backoff(address);
-        let query = Command { code: request::GET_BROKER_EPOCH_CACHE, ..Command::default() };
-        let Ok(reply) = self.broker_client.call(address, query, QUERY_TIMEOUT).await else { return Response::Silent };
-        let report = match FoundingFields::decode(&reply.ext) {
-            _ if reply.code == response::SYSTEM_BUSY => return Response::Starting,
+        let mut query = Command { code: request::GET_BROKER_EPOCH_CACHE, ..Command::default() };
+        self.generation.encode(&mut query.ext);
+        query.ext.set_some(CALLER_FIELD, names_caller.then(|| self.config.client_endpoint()));
+        let Ok(reply) = self.broker_client.call(address, query, QUERY_TIMEOUT).await else { return SILENT };
+        let name = &self.config.identity.name;
+        let running = match FoundingFields::decode(&reply.ext) {
+            _ if reply.code == response::SYSTEM_BUSY => {
+                let report = reply.ext.get(REPORT_FIELD).and_then(|json| serde_json::from_str(json).ok());
+                let report = report.filter(|report: &ReplicaReport| report.name == *name);
+                let report = report.map(|report| ReplicaReport { address: address.to_owned(), ..report });
+                return Answer { response: Response::Starting, report };
+            }
             Ok(fields) => json::from_java::<EpochEntryCache>(&reply.body.to_bytes())
-                .is_ok_and(|body| body.broker_name == self.config.identity.name)
+                .is_ok_and(|body| body.broker_name == *name)
                 .then(|| Report::from(fields)),
             Err(_) => self.query_older_replica(address).await,
         };
-        report.map_or(Response::Silent, Response::Running)
+        let (Some(running), Ok(generation)) = (running, Generation::decode(&reply.ext)) else { return SILENT };
+        let report = ReplicaReport {
+            name: name.clone(),
+            address: address.to_owned(),
+            generation,
+            stage: if running.is_master { Stage::Master } else { Stage::Joined },
+            has_data: running.has_held_data,
+        };
+        Answer { response: Response::Running(running), report: Some(report) }
     }
 
     /// Queries Java or a release before 0.1.4, for which any record in the log counts as data.

@@ -50,6 +50,7 @@ mod deprecated;
 mod dledger;
 mod error;
 mod founding;
+mod generation;
 mod http;
 mod masters;
 mod peer_names;

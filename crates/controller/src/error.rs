@@ -8,6 +8,7 @@ use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::resync::UNRELATED_LOG_FIELD;
 use mqcontainer_protocol::codes::response;
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::headers::HeaderError;
 use mqcontainer_protocol::headers::incarnation::DuplicateId;
 use mqcontainer_protocol::ids::BrokerId;
@@ -106,6 +107,14 @@ pub(super) enum Error {
         advice = Advice::keep_log(.0)
     )]
     UnrelatedLog(String),
+    #[error(
+        "this replica has generation {refused} of {name}, but these Controllers serve generation {present}. Give it \
+         the Controllers of its own group, or choose a log with {}. If no replica of generation {present} is left, \
+         run {}",
+        Advice::keep_log(name),
+        Advice::forget_broker_at(name, "ADDRESS")
+    )]
+    OtherGeneration { name: String, present: Generation, refused: Generation },
     /// The values are the limit and what it counts.
     #[error(
         "the Controller has reached its limit of {0} {1}: remove unused replicas with {advice}",
@@ -149,7 +158,9 @@ impl Error {
             Error::Unsupported(_) => response::REQUEST_CODE_NOT_SUPPORTED,
             Error::Config(errors) if errors.is_black_listed() => response::NO_PERMISSION,
             Error::Header(_) | Error::Body(_) | Error::Config(_) | Error::NotPersisted(_) => response::SYSTEM_ERROR,
-            Error::Invalid(_) | Error::LimitReached(..) => response::CONTROLLER_INVALID_REQUEST,
+            Error::Invalid(_) | Error::LimitReached(..) | Error::OtherGeneration { .. } => {
+                response::CONTROLLER_INVALID_REQUEST
+            }
             Error::Busy(_) => response::SYSTEM_BUSY,
             Error::NotLeader(_) | Error::NoLeader => response::CONTROLLER_NOT_LEADER,
             Error::UnknownBrokerName(_) => response::CONTROLLER_BROKER_METADATA_NOT_EXIST,

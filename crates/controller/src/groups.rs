@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use mqcontainer_protocol::body::controller::SyncStateSet;
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::headers::controller::MasterInfo;
 use mqcontainer_protocol::headers::incarnation::ConfirmedEnd;
 use mqcontainer_protocol::ids::BrokerId;
@@ -60,6 +61,9 @@ pub(super) struct Group {
     /// The random number that identifies the group's commit log since its first message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) log_origin: Option<i64>,
+    /// The generation of the replicas' stores.
+    #[serde(default, skip_serializing_if = "Generation::is_first")]
+    pub(super) generation: Generation,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -38,6 +38,7 @@ mod candidates;
 mod election;
 mod error;
 mod founding;
+mod generations;
 mod groups;
 mod java_log;
 mod liveness;

@@ -23,6 +23,7 @@ use mqcontainer_raft::Event;
 
 use super::election::ElectionContext;
 use super::error::{Error, OpenError};
+use super::generations::{self, Admission};
 use super::groups::Group;
 use super::liveness::{ConnectionState, Liveness};
 use super::log::Log;
@@ -320,8 +321,10 @@ impl<R> Machine<R> {
 
     /// Handles a request that any Controller can serve. Returns `None` if the request needs the leader.
     fn handle_in_any_role(&mut self, connection: u64, command: &Command) -> Result<Option<Command>, Error> {
+        let admission = generations::admit(&self.log.groups, broker_name(command), command)?;
         let mut response = Command::default();
         match command.code {
+            request::BROKER_HEARTBEAT if admission == Admission::Founding => return self.defer_to_leader_turn(),
             own::CONTROLLER_PEER => {
                 let message = PeerMessage::decode(command, &self.config)?;
                 let from = message.from;
@@ -636,6 +639,6 @@ fn start_probe<R>(probe_count: &mut u64, address: &str, outputs: &mut Vec<Output
 }
 
 /// Returns a request's broker name, decoded the same way as in the request's handler.
-fn broker_name(command: &Command) -> &str {
+pub(super) fn broker_name(command: &Command) -> &str {
     ReplicaInfoRequest::decode(&command.ext).map_or("", |header| header.broker_name)
 }

@@ -11,6 +11,7 @@ use mqcontainer_protocol::body::controller::{
 use mqcontainer_protocol::body::route::BrokerMemberGroup;
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::headers::controller::{
     AlterSyncStateSetRequest, AlterSyncStateSetResponse, ApplyBrokerIdRequest, CleanBrokerDataRequest,
     ElectMasterRequest, GroupName, NextBrokerIdResponse, RegisterReplicaRequest, ReplicaInfoRequest,
@@ -23,9 +24,10 @@ use mqcontainer_protocol::json::{from_request, to_java};
 
 use super::election::{Election, ElectionContext};
 use super::error::Error;
+use super::generations::{self, Admission};
 use super::groups::{Group, Groups, LogPosition, REPLICA_IDS, REPLICAS_MAX, Replica, validated_text};
 use super::liveness::Liveness;
-use super::machine::ENTRY_BYTES_MAX;
+use super::machine::{ENTRY_BYTES_MAX, broker_name};
 
 /// The state on which the leader handles a request. A request changes only the group named by its `brokerName`.
 pub(super) struct LeaderHandler<'a> {
@@ -41,7 +43,10 @@ impl LeaderHandler<'_> {
     /// Handles a request. Returns `None` if the request must wait and be handled again in a later turn (one run of the
     /// state machine).
     pub(super) fn handle(&mut self, command: &Command) -> Result<Option<Command>, Error> {
-        let ext = &command.ext;
+        let (ext, name) = (&command.ext, broker_name(command));
+        if generations::admit(self.groups, name, command)? == Admission::Founding {
+            self.remove_group(name);
+        }
         let response = match command.code {
             request::CONTROLLER_ELECT_MASTER => return self.elect(&ElectMasterRequest::decode(ext)?),
             request::BROKER_HEARTBEAT => self.renew_lease(command),
@@ -59,7 +64,7 @@ impl LeaderHandler<'_> {
                 // In this request, the `fences` field has another meaning: a native broker sets it when it applies
                 // again for the id that it already has.
                 let is_reapplying = FencingFlag::decode(ext)?.fences;
-                self.apply_broker_id(&header, is_reapplying)
+                self.apply_broker_id(&header, is_reapplying, Generation::decode(ext)?)
             }
             request::CONTROLLER_REGISTER_BROKER => self.register(&RegisterReplicaRequest::decode(ext)?),
             request::CONTROLLER_GET_REPLICA_INFO => {
@@ -97,7 +102,9 @@ impl LeaderHandler<'_> {
         let mut election = self.election(header.broker_name)?;
         let id = header.broker_id.unwrap_or_default().0;
         election.check_admitted(id, incarnation, report.as_ref())?;
-        Ok(election.renew_lease_and_respond(id, incarnation))
+        let mut response = election.renew_lease_and_respond(id, incarnation);
+        election.group.generation.encode(&mut response.ext);
+        Ok(response)
     }
 
     fn next_broker_id_response(&self, name: &GroupName<'_>) -> Command {
@@ -110,7 +117,12 @@ impl LeaderHandler<'_> {
 
     /// Grants a broker the replica id that it applies for. The request's check code is a token that identifies the
     /// applicant, so a repeated request with the same id and check code succeeds too.
-    fn apply_broker_id(&mut self, request: &ApplyBrokerIdRequest<'_>, is_reapplying: bool) -> Result<Command, Error> {
+    fn apply_broker_id(
+        &mut self,
+        request: &ApplyBrokerIdRequest<'_>,
+        is_reapplying: bool,
+        generation: Generation,
+    ) -> Result<Command, Error> {
         let ApplyBrokerIdRequest { cluster_name, broker_name, broker_id: BrokerId(id), check_code } = *request;
         let mut response = Command::default();
         GroupName { cluster_name, broker_name }.encode(&mut response.ext);
@@ -138,7 +150,7 @@ impl LeaderHandler<'_> {
         let replica = Replica { id, address, check_code, ..Replica::default() };
         let (name, cluster) =
             (validated_text("brokerName", broker_name)?, validated_text("clusterName", cluster_name)?);
-        let group = self.groups.entry(name.clone()).or_insert(Group { name, cluster, ..Group::default() });
+        let group = self.groups.entry(name.clone()).or_insert(Group { name, cluster, generation, ..Group::default() });
         group.add(replica);
         Ok(response)
     }
@@ -288,11 +300,17 @@ impl LeaderHandler<'_> {
             group.clear_master();
         }
         if group.replicas.is_empty() {
-            // The ids will be assigned again, and these heartbeats would describe the logs of their former holders.
-            liveness.heartbeats.clear();
-            liveness.newcomers.clear();
-            self.groups.remove(name);
+            self.remove_group(name);
         }
         Ok(Command::default())
+    }
+
+    fn remove_group(&mut self, name: &str) {
+        // The ids will be assigned again, and these heartbeats would describe the logs of their former holders.
+        if let Some(liveness) = self.liveness.groups.get_mut(name) {
+            liveness.heartbeats.clear();
+            liveness.newcomers.clear();
+        }
+        self.groups.remove(name);
     }
 }

@@ -11,6 +11,7 @@ use mqcontainer_protocol::body::register::RegisterBrokerBody;
 use mqcontainer_protocol::body::route::{QueueData, TopicRouteData};
 use mqcontainer_protocol::codes::{language, own, request as code};
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::headers::namesrv as header;
 use mqcontainer_protocol::headers::topic_admin::TopicRequest;
 use mqcontainer_protocol::networks::NetworkAddresses;
@@ -396,6 +397,7 @@ fn parse_registration(command: &Command) -> Result<Registration, Error> {
         // Java and earlier releases do not say so, but in Controller mode their state version is the master's epoch.
         uses_elections: facts.uses_elections.unwrap_or(topics.data_version.state_version > 0),
         holds_data: facts.holds_data == Some(true),
+        generation: Generation::decode(&command.ext)?,
         origin: if facts.uses_elections.is_some() { Origin::Container } else { Origin::Other },
     })
 }

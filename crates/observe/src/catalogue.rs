@@ -290,6 +290,9 @@ families! {
     REPLICA_IMPAIRED = "mqcontainer_replica_impaired" Gauge Broker ["reason"]
         "1 for the main reason why a replica in Controller or DLedger mode leads only if no other can; reason is disk, \
          old_messages, damage, tables or maintenance.";
+    RIVAL_REPLICAS = "mqcontainer_other_generation_replicas" Gauge Broker []
+        "Running replicas that have the name of this replica in Controller or DLedger mode, but the data of another \
+         generation.";
     STORE_DAMAGED_RANGES = "mqcontainer_store_damaged_ranges" Gauge Broker ["state"]
         "Damaged ranges of the commit log that are neither repaired nor cleared; state is awaiting_repair, unrepaired \
          or conflict.";

@@ -29,6 +29,8 @@ pub mod filter;
 #[doc(hidden)]
 pub mod forwarded;
 pub mod frame;
+#[doc(hidden)]
+pub mod generation;
 pub mod ha;
 pub mod headers;
 #[doc(hidden)]

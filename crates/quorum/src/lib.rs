@@ -37,6 +37,7 @@ mod agreement;
 mod desired_membership;
 pub mod epoch_log;
 pub mod founding;
+pub mod generation;
 pub mod log;
 pub mod member;
 mod preferences;

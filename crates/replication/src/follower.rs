@@ -444,6 +444,7 @@ mod tests {
     /// Returns a log state with the given end, durable offset and epochs. Each epoch is (number, start offset).
     fn log(end: i64, durable: i64, list: &[(i32, i64)]) -> LogState {
         LogState {
+            generation: Default::default(),
             min_offset: PhysicalOffset(0),
             end: PhysicalOffset(end),
             acknowledgeable_end: PhysicalOffset(durable),

@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use mqcontainer_env::mailbox;
 use mqcontainer_env::{Env, Stream};
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::ha::Dialect;
 use mqcontainer_protocol::ids::{BrokerId, Moment};
 use mqcontainer_protocol::raft::Term;
@@ -197,7 +198,8 @@ impl<T> FollowerTask<T> {
     async fn connect(&mut self, follower: &mut Follower, leader: &LeaderEndpoint) -> Result<Link, DisconnectReason> {
         if let Some(local_link) = &leader.local_link {
             let hello = follower.on_connected(self.now(), &self.log_state.borrow());
-            let accepted = local_link.connect(hello).await?;
+            let generation = self.log_state.borrow().generation;
+            let accepted = local_link.connect(hello, generation).await?;
             follower.on_welcome(self.now(), &accepted.welcome, &self.log_state.borrow())?;
             return Ok(Link {
                 frames: FrameSource::Local(accepted.frames),
@@ -215,6 +217,7 @@ impl<T> FollowerTask<T> {
         if let Some((controller_mode, term)) =
             state.controller_mode.filter(|controller_mode| controller_mode.master_is_java).zip(leader.term)
         {
+            state.check_generation(Generation::FIRST)?;
             let handshake =
                 tokio::time::timeout(idle_timeout, auto_switch::handshake(stream, controller_mode, term)).await;
             let (welcome, frames, reports) = handshake.map_err(|_| LinkCloseReason::IdleTimeout { millis })??;
@@ -223,6 +226,7 @@ impl<T> FollowerTask<T> {
         }
         let is_learner = state.controller_mode.is_some_and(|controller_mode| controller_mode.is_learner);
         let hello = if is_learner { hello.encode_as_learner() } else { hello.encode() };
+        let hello = [state.generation.preamble(), hello].concat();
         let handshake = async {
             // Send the hello in a single write, because a Java master takes the last eight bytes of each read as the
             // slave's offset. The hello for a static master (no term) ends with the start offset for that reason.

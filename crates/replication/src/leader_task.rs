@@ -16,6 +16,7 @@ use mqcontainer_env::{
     AcceptedConnection, Acceptor, ConnectionLimit, Env, HandshakeLimiter, Permit, Stream, TaskKind, WhenFull,
 };
 use mqcontainer_protocol::auto_switch::SlaveFrame;
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::ha::{Dialect, FrameError, Hello, Report, TransferHeader, Welcome};
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
 use mqcontainer_protocol::raft::{MemberId, Term};
@@ -227,14 +228,18 @@ impl LeaderTask {
             return self.serve_auto_switch(stream, idle_timeout).await;
         }
         let (mut reader, mut writer) = stream.into_split();
-        let follower_hello = match tokio::time::timeout(idle_timeout, tcp::read_hello(&mut reader)).await {
-            Ok(Ok(follower_hello)) => follower_hello,
+        let (follower_hello, generation) = match tokio::time::timeout(idle_timeout, tcp::read_hello(&mut reader)).await
+        {
+            Ok(Ok(received)) => received,
             Ok(Err(error)) => return self.log_rejection(remote, &error),
             Err(_) => {
                 return self
                     .log_rejection(remote, &LinkCloseReason::IdleTimeout { millis: self.options.idle_timeout_millis });
             }
         };
+        if !self.admits_generation(generation, Some(remote)) {
+            return;
+        }
         let (dialect, peer, first_report) = match follower_hello {
             // `TermMismatch` is also the close reason while this broker does not accept followers.
             FollowerHello::Java(_) if !self.log_state.borrow().accepts_followers => {
@@ -278,6 +283,9 @@ impl LeaderTask {
         let Ok(Ok((SlaveFrame::Hello { broker, from_last_file, is_learner }, reports))) = opened else {
             return self.log_rejection(remote, &"expected the handshake of a broker with enableControllerMode");
         };
+        if !self.admits_generation(Generation::FIRST, Some(remote)) {
+            return;
+        }
         let log = self.log_state.borrow().clone();
         if !log.accepts_followers {
             return self
@@ -293,6 +301,9 @@ impl LeaderTask {
     }
 
     async fn serve_local(self: Arc<Self>, connect_request: local::ConnectRequest) {
+        if !self.admits_generation(connect_request.generation, None) {
+            return;
+        }
         let term = connect_request.hello.term;
         let slave = configured_slave(connect_request.hello, self.request_address.ip());
         let welcome = match self.respond_to_hello(connect_request.hello, self.request_address.ip()).await {
@@ -316,6 +327,15 @@ impl LeaderTask {
             FrameSink::Local(frames),
         )
         .await;
+    }
+
+    /// A refused follower retries several times a second, so the container reports the conflict instead.
+    fn admits_generation(&self, theirs: Generation, remote: Option<SocketAddr>) -> bool {
+        let result = self.log_state.borrow().check_generation(theirs);
+        if let Err(reason) = &result {
+            tracing::debug!(broker = %self.broker_label, ?remote, %reason, "follower rejected");
+        }
+        result.is_ok()
     }
 
     /// Returns the response to the hello of a follower on `host`, or the reason why it is refused.

@@ -20,6 +20,7 @@
 //! ignored. Links between a static master and slave, whose roles come from the configuration, have no term.
 //!
 //! Invariants:
+//! - A link joins two replicas of the same generation.
 //! - A follower appends only at the end of its log.
 //! - A follower changes nothing if the records of both logs contradict their epochs ([`history`]).
 //! - A follower reports only bytes that it has appended (and fsynced, with SYNC_FLUSH) and whose epoch is on disk.
@@ -38,6 +39,7 @@ pub mod epochs;
 mod failing_followers;
 pub mod follower;
 pub mod follower_task;
+pub mod generation_file;
 mod handshake;
 pub mod history;
 pub mod leader_task;

@@ -19,6 +19,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::ha::{
     Dialect, FrameError, Hello, LeaderInfo, Report, SAMPLE_MARKER, TransferHeader, Welcome,
 };
@@ -84,8 +85,21 @@ pub struct LogState {
     pub accepts_followers: bool,
     /// The current term in a DLedger group, or the master epoch in Controller mode.
     pub term: Option<Term>,
+    /// The generation of the log.
+    pub generation: Generation,
     /// Additional state in Controller mode.
     pub controller_mode: Option<ControllerModeState>,
+}
+
+impl LogState {
+    /// Checks that a peer of the generation `theirs` may have a link to this log.
+    ///
+    /// # Errors
+    /// Returns the reason why it may not.
+    pub fn check_generation(&self, theirs: Generation) -> Result<(), LinkCloseReason> {
+        let own = self.generation;
+        if theirs == own { Ok(()) } else { Err(LinkCloseReason::OtherGeneration { theirs, own }) }
+    }
 }
 
 /// Additional state that the links of a broker in Controller mode need.
@@ -179,6 +193,14 @@ pub enum LinkCloseReason {
         id: BrokerId,
         /// The address of the slave that connected first.
         first: SocketAddr,
+    },
+    /// The peer belongs to another group with the same name.
+    #[error("the peer has generation {theirs} of this broker, and this replica has generation {own}")]
+    OtherGeneration {
+        /// The peer's generation.
+        theirs: Generation,
+        /// This replica's generation.
+        own: Generation,
     },
     /// The two logs have different records where they should be equal, or nothing in common.
     #[error("the commit logs have different histories")]
@@ -466,6 +488,7 @@ mod tests {
     fn log(min_offset: i64, end: i64) -> LogState {
         let epoch = |number, start| Epoch { number, start: PhysicalOffset(start) };
         LogState {
+            generation: Default::default(),
             min_offset: PhysicalOffset(min_offset),
             end: PhysicalOffset(end),
             acknowledgeable_end: PhysicalOffset(end),

@@ -157,7 +157,9 @@ pub use recovery::{Phase, Progress};
 pub use recovery::{ShortLog, check_log_not_missing};
 pub use repair::compare::Compared;
 pub use replica::quarantine::QuarantineKind;
-pub use replica::quarantine::{quarantine_entries, quarantine_on_own_disk, whole_store_quarantine_name};
+pub use replica::quarantine::{
+    quarantine_entries, quarantine_on_own_disk, quarantine_store_if_requested, whole_store_quarantine_name,
+};
 pub use retention::disk_usage::OldestPendingMessages;
 pub use retention::disk_usage::PinSearch;
 pub use retention::floor_search::{FloorLimits, FoundFloor};

@@ -146,6 +146,7 @@ fn register_request(registration: &Registration, body: &EncodedBody) -> Command 
         holds_data: Some(registration.holds_data),
     }
     .encode(&mut command.ext);
+    registration.generation.encode(&mut command.ext);
     if !registration.network_addresses.is_empty() {
         let addresses = registration.network_addresses.to_string();
         NetworkAddressesRequest { addresses: Some(&addresses) }.encode(&mut command.ext);
@@ -278,6 +279,7 @@ mod tests {
             acting_master: Some(options),
             uses_elections: false,
             holds_data: false,
+            generation: Default::default(),
             period: Duration::from_secs(30),
             timeout: Duration::from_secs(24),
             force_register: true,

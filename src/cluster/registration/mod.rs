@@ -28,6 +28,7 @@ use std::time::Duration;
 use mqcontainer_auth::Credentials;
 use mqcontainer_broker::tables::metadata::snapshot::RegisteredTopics;
 use mqcontainer_protocol::body::register::RegisterBrokerBody;
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity, Millis};
 use mqcontainer_protocol::networks::NetworkAddresses;
 
@@ -54,6 +55,8 @@ pub struct Registration {
     pub uses_elections: bool,
     /// Whether the broker has data that a new, empty group with its name would hide. NameServers remember that.
     pub holds_data: bool,
+    /// The generation of the broker's store. A NameServer routes to one generation of a name.
+    pub generation: Generation,
     /// `registerNameServerPeriod`: interval between registrations. The registrar clamps it to between 10 and 60 s.
     pub period: Duration,
     /// `registerBrokerTimeoutMills`: timeout of a request to a NameServer.

@@ -73,6 +73,7 @@ fn registration(name: &str) -> Registration {
         acting_master: None,
         uses_elections: false,
         holds_data: false,
+        generation: Default::default(),
         period: Duration::from_secs(30),
         timeout: Duration::from_secs(24),
         force_register: true,

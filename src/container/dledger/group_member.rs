@@ -9,6 +9,7 @@ use std::sync::Arc;
 use mqcontainer_broker::{Handle, LocalLinks, RaftStatus, StartedBroker};
 use mqcontainer_config::Peer;
 use mqcontainer_env::{Env, ListeningSocket};
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::raft::{Content, MemberId};
 use mqcontainer_quorum::{ALL_VOTERS_REMEDY, DUPLICATE_REMEDY};
 use mqcontainer_replication::link::tcp::Listener;
@@ -41,14 +42,14 @@ impl DledgerMember {
     /// without DLedger, in which case the broker accepts replication connections on `port` itself.
     pub(crate) fn prepare(
         transport: &DledgerTransport,
-        config: &mqcontainer_config::Broker,
+        (config, generation): (&mqcontainer_config::Broker, Generation),
         port: ListeningSocket,
     ) -> (Listener, watch::Receiver<LocalLinks>, Option<DledgerMember>) {
         let Some(dledger) = &config.dledger else {
             return (Listener::Port(port), watch::channel(LocalLinks::default()).1, None);
         };
         let own_id = MemberId(dledger.me);
-        let group_member = GroupMemberKey { group: dledger.group.as_str().into(), member: own_id };
+        let group_member = GroupMemberKey { group: generation.raft_group(&dledger.group).into(), member: own_id };
         let (handoff_sender, handoff_receiver) = handoff_channel();
         let (local_links, local_links_receiver) = watch::channel(transport.links_to_local_members(&group_member));
         let local_link_changes = transport.subscribe_to_local_links(&group_member.group);

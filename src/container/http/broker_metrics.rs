@@ -161,6 +161,7 @@ fn add_impairment(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot
     if !snapshot.config.uses_elections() {
         return;
     }
+    out.add(&series::RIVAL_REPLICAS, Some(owner), &[], to_sample(snapshot.rival_replicas as u64));
     let reasons = [
         ("disk", Impairment::Disk),
         ("old_messages", Impairment::Lacks(Lack::OldMessages)),

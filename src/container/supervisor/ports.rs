@@ -34,6 +34,7 @@ use mqcontainer_store::Progress;
 
 use super::status::describe_recovery;
 use crate::cluster::registration::Registrar;
+use crate::container::generation::Responder;
 use crate::container::process::status::ProcessStatusSource;
 use crate::container::shared::Shared;
 use crate::container::sharing::Sharing;
@@ -48,15 +49,18 @@ pub(crate) struct StartupGate {
     memory: Arc<MemoryGuard>,
     process_status: Arc<ProcessStatusSource>,
     sharing: Arc<Sharing>,
+    /// Answers about the generation of a replica of an elected group.
+    responder: Option<Arc<Responder>>,
     /// The admission control in front of this gate.
     admission: Arc<Admission>,
 }
 
 impl StartupGate {
-    pub(crate) fn new(
+    pub(in crate::container) fn new(
         config: &mqcontainer_config::Broker,
         recovery_progress: &Arc<Progress>,
         shared: &Shared,
+        responder: Option<Arc<Responder>>,
     ) -> Arc<StartupGate> {
         Arc::new(StartupGate {
             identity: config.identity.clone(),
@@ -66,6 +70,7 @@ impl StartupGate {
             memory: Arc::clone(&shared.env.memory),
             process_status: Arc::clone(&shared.process_status),
             sharing: Arc::clone(&shared.sharing),
+            responder,
             admission: Admission::new(Port::Broker, admission_limits(config), Arc::clone(&shared.env.clock)),
         })
     }
@@ -116,17 +121,20 @@ impl Service for StartupGate {
             let remark = Some(shortage.to_string());
             return request.reply.respond(Command { code: response::SYSTEM_ERROR, remark, ..Command::default() });
         }
-        match self.broker.get() {
-            Some(handle) => handle.request(request),
-            None => request.reply.respond(Command {
-                code: response::SYSTEM_BUSY,
-                remark: Some(format!(
-                    "broker {} is starting ({}), try another one or later",
-                    self.identity,
-                    describe_recovery(&self.recovery_progress)
-                )),
-                ..Command::default()
-            }),
+        if request.command.code == request::GET_BROKER_EPOCH_CACHE
+            && let Some(responder) = &self.responder
+        {
+            responder.note_caller(&request.command);
+        }
+        if let Some(handle) = self.broker.get() {
+            return handle.request(request);
+        }
+        let progress = describe_recovery(&self.recovery_progress);
+        let remark = Some(format!("broker {} is starting ({progress}), try another one or later", self.identity));
+        let busy = Command { code: response::SYSTEM_BUSY, remark, ..Command::default() };
+        match &self.responder {
+            Some(responder) => responder.respond(request, busy),
+            None => request.reply.respond(busy),
         }
     }
 

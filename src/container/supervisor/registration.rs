@@ -46,6 +46,7 @@ pub(crate) fn registration(
         acting_master: config.group.acting_master.then_some(acting_master_options),
         uses_elections: config.uses_elections(),
         holds_data: info.has_held_data,
+        generation: info.generation,
         period: config.registration.period,
         timeout: config.registration.timeout,
         force_register: config.registration.force,

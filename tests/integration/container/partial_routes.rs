@@ -250,6 +250,7 @@ async fn a_broker_sees_a_member_of_its_group_that_its_first_name_server_lacks() 
         }),
         uses_elections: false,
         holds_data: false,
+        generation: Default::default(),
         period: Duration::from_secs(1),
         timeout: DEADLINE,
         force_register: true,

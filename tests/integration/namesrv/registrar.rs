@@ -27,6 +27,7 @@ fn registration(name: &str, data_version: i64, topics: &[&str]) -> Registration 
         acting_master: None,
         uses_elections: false,
         holds_data: false,
+        generation: Default::default(),
         period: Duration::from_secs(10),
         timeout: Duration::from_secs(10),
         force_register: true,
@@ -155,6 +156,7 @@ fn member(id: i64, is_pre_online: bool, old_name_servers: bool) -> Registration 
         acting_master: Some(acting_master_options),
         uses_elections: false,
         holds_data: false,
+        generation: Default::default(),
         ..registration("a", 1, &topics)
     }
 }

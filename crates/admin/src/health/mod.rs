@@ -9,6 +9,7 @@ mod condition;
 mod dead_hosts;
 mod drift;
 mod finding;
+mod generations;
 mod hosts;
 mod impact;
 mod missing;
@@ -399,6 +400,7 @@ impl AdminClient {
         health.add_stopped_replicas(&reports, &waiting);
         health.add_findings(reports.iter().flat_map(store::check_store));
         health.add_findings(reports.chunk_by(|a, b| a.broker.name == b.broker.name).filter_map(restore::check_restore));
+        health.add_findings(generations::check_generations(reports.iter().chain(&waiting)));
         health.add_findings(rules::check_processes(&reports, self.now()));
         health.add_findings(placement::check_placement(&reports));
         health.processes_by_address = self.fetch_processes_by_address(&health).await;

@@ -1,19 +1,23 @@
 //! Chooses between the conflicting commit logs of one broker name. The replicas with the other log *resync*: they
-//! quarantine their stores, restart, and copy the log that remains. `plan.rs` decides which replicas those are.
+//! quarantine their stores, restart, and copy the log that remains. `plan.rs` decides which replicas those are, and
+//! `generations.rs` does so between the generations of the name.
 
+mod generations;
 mod plan;
 
 use std::collections::BTreeSet;
 
 use mqcontainer_protocol::body::controller::ReplicaIdentity;
 use mqcontainer_protocol::body::resync::{LogStanding, ResyncRequest, StandingRequest};
+use mqcontainer_protocol::body::route::BrokerRecord;
 use mqcontainer_protocol::codes::{own, response};
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::namesrv::BrokerNameRequest;
 use mqcontainer_protocol::json;
 use serde::Serialize;
 
 pub use self::plan::{LogSurvey, Plan};
-use super::client::{concurrently, decode_body};
+use super::client::{command, concurrently, decode_body};
 use super::error::none_if_rejected_with;
 use super::{AdminClient, Controller, Error};
 
@@ -44,9 +48,10 @@ impl Resync<'_> {
             let replicas = self.replicas_known_to(&controller).await?;
             pending.extend(replicas.into_iter().filter(|replica| replica.alive).map(|replica| replica.broker_address));
         }
-        pending.extend(subject.unlisted_replicas.iter().cloned());
+        pending.extend(subject.unlisted_replicas.iter().chain(&subject.place.replicas).cloned());
         let mut seen = BTreeSet::from([address.to_owned(), subject.address.clone()]);
-        let mut survey = LogSurvey { subject, others: Vec::new(), errors: Vec::new() };
+        let is_refused = !is_caller && self.is_refused_by_a_namesrv(&subject).await;
+        let mut survey = LogSurvey { subject, others: Vec::new(), errors: Vec::new(), is_refused };
         while let Some(address) = pending.pop_first().filter(|_| seen.len() < SURVEYED_REPLICAS_MAX) {
             if !seen.insert(address.clone()) {
                 continue;
@@ -55,7 +60,7 @@ impl Resync<'_> {
                 // A replica can have more than one address.
                 Ok(other) if other.address != address && !seen.insert(other.address.clone()) => {}
                 Ok(other) => {
-                    pending.extend(other.unlisted_replicas.iter().cloned());
+                    pending.extend(other.unlisted_replicas.iter().chain(&other.place.replicas).cloned());
                     survey.others.push(other);
                 }
                 Err(error) => survey.errors.push(error),
@@ -87,14 +92,37 @@ impl Resync<'_> {
             let calls = Vec::from_iter(rest.iter().map(|replica| self.call(&replica.address, own::RESYNC, &request)));
             concurrently(calls).await.into_iter().try_for_each(|result| result.map(drop))?;
         }
+        if let Some(chosen) = &plan.chosen_generation {
+            self.reinstate(chosen).await?;
+        }
         let Some(controller) = controller else { return Ok(()) };
-        if plan.replaces_group_log {
+        if plan.replaces_group_log && plan.chosen_generation.is_none() {
             former_ids.clear();
         } else if former_ids.is_empty() || plan.kept.has_java_controllers {
             // In both cases, the request would remove the whole name.
             return Ok(());
         }
         controller.forget(&plan.kept.cluster_name, self.name, &former_ids, /* includes_living */ true).await
+    }
+
+    /// Ends what keeps the chosen generation from serving. `excluded` are its replicas that stay out.
+    async fn reinstate(&self, excluded: &[String]) -> Result<(), Error> {
+        // This affects only the NameServers at which no replica is registered.
+        // One that is down refuses the generation later, and a repetition of the command then reaches it.
+        drop(self.coordinators.forget_missing_broker(self.name).await);
+        let request = StandingRequest { broker_name: self.name.to_owned(), unlisted_replica: None, is_chosen: true };
+        let calls = Vec::from_iter(excluded.iter().map(|address| self.call(address, own::GET_LOG_STANDING, &request)));
+        concurrently(calls).await.into_iter().try_for_each(|result| result.map(drop))
+    }
+
+    async fn is_refused_by_a_namesrv(&self, replica: &LogStanding) -> bool {
+        let query = command(own::GET_BROKER_RECORD, |ext| BrokerNameRequest { broker_name: self.name }.encode(ext));
+        let namesrvs = self.coordinators.namesrvs().iter();
+        let calls = Vec::from_iter(namesrvs.map(|address| self.coordinators.call_namesrv(address, query.clone())));
+        let responses = concurrently(calls).await.into_iter().flatten();
+        let mut records =
+            responses.filter_map(|response| json::from_java::<BrokerRecord>(&response.body.to_bytes()).ok());
+        records.any(|record| record.refused.contains(&replica.address))
     }
 
     async fn registered_addresses(&self) -> Result<BTreeSet<String>, Error> {
@@ -121,6 +149,7 @@ impl Resync<'_> {
         let request = StandingRequest {
             broker_name: self.name.to_owned(),
             unlisted_replica: unlisted_replica.map(str::to_owned),
+            is_chosen: false,
         };
         decode_body(&address, &self.call(address, own::GET_LOG_STANDING, &request).await?)
     }

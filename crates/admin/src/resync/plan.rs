@@ -2,6 +2,7 @@
 
 use mqcontainer_protocol::body::resync::{LogStanding, Standing};
 
+use super::generations::check_may_join;
 use crate::Error;
 
 /// What the replicas of a broker name say about their logs.
@@ -13,6 +14,8 @@ pub struct LogSurvey {
     pub others: Vec<LogStanding>,
     /// The failures of the rest.
     pub errors: Vec<Error>,
+    /// Whether a NameServer refuses the subject because of its generation.
+    pub is_refused: bool,
 }
 
 /// The choice of a log.
@@ -25,6 +28,8 @@ pub struct Plan {
     /// Whether the log that the group uses now is given up.
     pub replaces_group_log: bool,
     pub(super) only_if_unused: bool,
+    /// Set for a choice between generations: the addresses of the kept generation's replicas that stay out.
+    pub(super) chosen_generation: Option<Vec<String>>,
 }
 
 impl LogSurvey {
@@ -34,6 +39,9 @@ impl LogSurvey {
     /// # Errors
     /// There is no conflict, it is not known which replicas have the other log, or only that log has data.
     pub fn keep_subject(&self) -> Result<Plan, Error> {
+        if self.has_other_generation() {
+            return self.keep_generation();
+        }
         let replaces_group_log = match self.subject.standing {
             Standing::Unknown => return Err(not_compared(&self.subject)),
             standing => standing == Standing::Diverged,
@@ -61,7 +69,13 @@ impl LogSurvey {
                 "no running replica has a log that conflicts with that of {address}"
             )));
         }
-        Ok(Plan { kept: self.subject.clone(), resynced, replaces_group_log, only_if_unused: false })
+        Ok(Plan {
+            kept: self.subject.clone(),
+            resynced,
+            replaces_group_log,
+            only_if_unused: false,
+            chosen_generation: None,
+        })
     }
 
     /// Plans that only the subject copies its master's log again.
@@ -77,17 +91,20 @@ impl LogSurvey {
         }
         let no_master = || Error::Unavailable(format!("no master is running from which {address} could copy the log"));
         let master = self.master().ok_or_else(|| self.errors.first().cloned().unwrap_or_else(no_master))?;
+        if master.generation != self.subject.generation {
+            check_may_join(&self.subject, master)?;
+        }
         Ok(self.copy_from(master))
     }
 
     fn copy_from(&self, kept: &LogStanding) -> Plan {
         let resynced = vec![self.subject.clone()];
-        Plan { kept: kept.clone(), resynced, replaces_group_log: false, only_if_unused: false }
+        Plan { kept: kept.clone(), resynced, replaces_group_log: false, only_if_unused: false, chosen_generation: None }
     }
 
     /// Returns the plan that needs no operator, because the replicas that give way have never held data.
     pub fn automatic_plan(&self) -> Option<Plan> {
-        if self.subject.standing != Standing::Diverged {
+        if self.subject.standing != Standing::Diverged || self.has_other_generation() {
             return None;
         }
         let plan = if self.subject.is_unused {
@@ -102,7 +119,8 @@ impl LogSurvey {
     }
 
     fn master(&self) -> Option<&LogStanding> {
-        self.others.iter().find(|other| other.standing == Standing::Master)
+        let masters = self.others.iter().filter(|other| other.standing == Standing::Master);
+        masters.min_by_key(|master| master.generation != self.subject.generation)
     }
 }
 
@@ -132,7 +150,7 @@ mod tests {
             ..LogStanding::default()
         });
         let errors = letters.matches('!').map(Error::invalid).collect();
-        LogSurvey { subject: replicas.next().unwrap(), others: replicas.collect(), errors }
+        LogSurvey { subject: replicas.next().unwrap(), others: replicas.collect(), errors, is_refused: false }
     }
 
     fn resynced(plan: Option<Plan>) -> String {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use mqcontainer_config::Broker;
 use mqcontainer_protocol::body::data_version::DataVersion;
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::ids::{Millis, Moment, Now, PhysicalOffset};
 use mqcontainer_protocol::{json, topic_name};
 use mqcontainer_quorum::ReplicatedLog;
@@ -183,6 +184,8 @@ impl Core {
         let log_end_at_startup = view.log_range().1;
         let group_state = GroupState::new(&config, (&loaded.slaves, loaded.awaited_slaves.as_ref()));
         let ha = HaState {
+            generation: Generation::FIRST,
+            rivals: Vec::new(),
             divergence: DivergenceDetector::default(),
             slaves_ahead: SlavesAhead::default(),
             group: group_state,
@@ -436,6 +439,7 @@ impl Core {
             config: Arc::clone(&self.context.config),
             topics: self.metadata.topics.registration(permission),
             has_held_data: self.metadata.has_held_data(&self.context.view),
+            generation: self.ha.generation,
         }
     }
 

@@ -46,6 +46,7 @@ impl Core {
             store: self.context.view.usage(),
             findings: self.context.view.reported_findings(),
             impairment: self.ha.impairment(&self.context),
+            rival_replicas: self.ha.rivals.len(),
             archive: self.context.view.archive_status(),
             timers: self.context.view.timer_metrics(),
             timers_by_topic: Vec::new(),

@@ -13,6 +13,7 @@ use mqcontainer_config::{Broker, Change, Role};
 use mqcontainer_env::Computation;
 use mqcontainer_protocol::body::queue_ends::QueueEnds;
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity, PhysicalOffset, QueueOffset};
 use mqcontainer_protocol::raft::{MemberId, Message, Term};
 use mqcontainer_raft::HardState;
@@ -535,6 +536,8 @@ pub struct RegistrationInfo {
     pub topics: RegisteredTopics,
     /// Whether the broker has held data, which the NameServers remember for its name.
     pub has_held_data: bool,
+    /// The generation of the broker's store.
+    pub generation: Generation,
 }
 
 impl<E: Into<Action>> Effects<E> for Vec<Action> {

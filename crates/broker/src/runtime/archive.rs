@@ -10,14 +10,13 @@ use mqcontainer_env::{Bucket, WaitingThreads};
 use mqcontainer_protocol::codes::{own, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::ids::BrokerIdentity;
-use mqcontainer_remoting::Client;
 use mqcontainer_store::stored_archive::bucket_dir;
 use mqcontainer_store::{ArchiveAccess, ArchiveCache, ArchivePeer, ArchivePeers, PeerRequest};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::replicas::registered_replicas;
+use super::replicas::{ReplicaClient, registered_replicas};
 use super::startup::NameServers;
 use crate::features::ha::upstream::MasterAddresses;
 
@@ -75,7 +74,7 @@ pub(super) struct RemotePeers {
 
 #[derive(Clone)]
 pub(super) struct Caller {
-    pub(super) client: Client,
+    pub(super) client: ReplicaClient,
     pub(super) runtime: tokio::runtime::Handle,
     /// Cancelled when the broker stops.
     pub(super) stop: CancellationToken,
@@ -116,7 +115,7 @@ impl ArchivePeers for RemotePeers {
     fn others(&self) -> Vec<Arc<dyn ArchivePeer>> {
         let name_servers = (self.name_servers)();
         let Caller { client, runtime, stop } = &self.name_server_caller;
-        let lookup = registered_replicas(client, &name_servers, &self.identity, &self.own_address);
+        let lookup = registered_replicas(&client.client, &name_servers, &self.identity, &self.own_address);
         runtime.block_on(stop.run_until_cancelled(lookup)).iter().flatten().map(|address| self.peer(address)).collect()
     }
 

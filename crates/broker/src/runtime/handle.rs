@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use mqcontainer_env::mailbox::{Sender, TrySendError, oneshot};
 use mqcontainer_env::{CpuUsage, IoUsage, Panicked, Tasks};
+use mqcontainer_protocol::generation::{Generation, ReplicaReport};
 use mqcontainer_protocol::headers::founding::FoundingFields;
 use mqcontainer_protocol::ids::BrokerIdentity;
 use mqcontainer_protocol::raft::{Content, MemberId};
@@ -23,6 +24,7 @@ use crate::engine::core::Core;
 use crate::features::access::ReplicaGroupView;
 use crate::features::ha::controller_mode::ReplicaStatus;
 use crate::features::ha::dledger::RaftStatus;
+use crate::features::ha::generation::{is_replicated, refuse_request};
 use crate::features::ha::member_group::OnlineStatus;
 use crate::features::ha::replication::catch_up::CatchUpStatus;
 use crate::features::send::fast_path::FastPathSend;
@@ -40,6 +42,7 @@ const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct Handle {
     identity: Arc<BrokerIdentity>,
+    generation: Generation,
     mailbox: Sender<MailboxRequest>,
     control: Sender<Control>,
     rejected_requests: Arc<AtomicU64>,
@@ -125,6 +128,8 @@ pub(crate) enum Control {
     SetPlacement(mqcontainer_raft::Placement),
     /// Says whether the broker may win the first election of its group.
     SetMayFound(bool),
+    /// Names the running replicas of other generations.
+    SetRivals(Vec<ReplicaReport>),
     /// Requests the broker-wide metrics.
     BeginMetricsSnapshot(oneshot::Sender<SnapshotStart>),
     /// Requests the next chunk of per-topic and per-group metrics.
@@ -149,6 +154,7 @@ impl Handle {
     ) -> Handle {
         Handle {
             identity: Arc::new(identity),
+            generation: resources.peers.generation,
             mailbox: senders.mailbox,
             control: senders.control,
             rejected_requests: Arc::default(),
@@ -200,6 +206,11 @@ impl Handle {
     /// Sets whether this replica may win the first election of its group.
     pub async fn set_may_found(&self, may_found: bool) {
         self.send_control(Control::SetMayFound(may_found)).await;
+    }
+
+    /// Makes the broker report these running replicas of other generations.
+    pub async fn set_rivals(&self, rivals: Vec<ReplicaReport>) {
+        self.send_control(Control::SetRivals(rivals)).await;
     }
 
     /// Returns the cluster name, broker name and broker id.
@@ -275,8 +286,17 @@ impl Handle {
     }
 
     /// Passes a request to the service for users and policies, or else to the actor.
-    fn route(&self, request: Request) {
-        if UserService::serves(request.command.code) {
+    fn route(&self, mut request: Request) {
+        let generation = self.generation;
+        if !generation.is_first() && is_replicated(request.command.code) {
+            request.reply.filter_response(move |mut response| {
+                generation.encode(&mut response.ext);
+                response
+            });
+        }
+        if let Some(refusal) = refuse_request(generation, &request.command) {
+            request.reply.respond(refusal);
+        } else if UserService::serves(request.command.code) {
             self.users.serve(request);
         } else if let Err(error) = self.users.require_super_user_if_needed(&request.command) {
             request.reply.respond(error.to_response());

@@ -17,12 +17,14 @@ use std::time::Duration;
 
 use mqcontainer_config::{Broker, ControllerMode, Dledger, Role};
 use mqcontainer_env::{Disk, is_disk_full};
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::ha::Epoch;
 use mqcontainer_protocol::ids::{Moment, Now, PhysicalOffset, QueueId};
 use mqcontainer_protocol::raft::MemberId;
 use mqcontainer_protocol::topic_name::WHEEL_TIMER;
 use mqcontainer_raft::{HardState, Raft, SuspectedLogLoss};
 use mqcontainer_replication::epochs::{EpochSeed, Epochs};
+use mqcontainer_replication::generation_file::GenerationFile;
 use mqcontainer_replication::resync::{needs_resync, raft_state_file};
 use mqcontainer_replication::slaves_file::{Restore, SlavesFile};
 use mqcontainer_store::file_names::RECENT_MASTER;
@@ -197,6 +199,7 @@ fn build_core(
     let loaded = LoadedMetadata { epochs, slaves: known_slaves, awaited_slaves, ..tables };
     let mut core = Core::new(Arc::clone(config), store.view(), &loaded, now, seed)
         .map_err(|(file, error)| unreadable_error(&config.store.config_dir(), file, &error))?;
+    core.ha.generation = GenerationFile::load(disk, config)?.generation;
     core.ha.group.awaits_only_offsets = awaits_only_offsets;
     core.ha.term_state.was_master_before_start =
         config.uses_elections() && disk.exists(&config.store.root.join(RECENT_MASTER));
@@ -237,7 +240,7 @@ fn open_dledger_member(
 ) -> Result<(), StartError> {
     let now = core.context.time;
     let hard_state = open_raft_state(disk, (&core.context.config, dledger), epochs, report.suspected_log_loss)?;
-    let member = new_dledger_member(dledger, hard_state, store.committed(), now.steady, seed);
+    let member = new_dledger_member((dledger, core.ha.generation), hard_state, store.committed(), now.steady, seed);
     core.ha.set_raft_member(member);
     replay_metadata(&mut core.metadata, &mut core.consumer_state, &mut core.ha, &core.context, now.wall)
         .map_err(StartError::MetadataChanges)
@@ -319,7 +322,7 @@ fn clamp_and_save_offsets(core: &mut Core, disk: &dyn Disk) -> Result<(), StartE
 }
 
 fn new_dledger_member(
-    config: &Dledger,
+    (config, generation): (&Dledger, Generation),
     hard_state: HardState,
     committed: PhysicalOffset,
     now: Moment,
@@ -332,8 +335,8 @@ fn new_dledger_member(
         election_max_millis: millis(config.election_max),
         ..mqcontainer_raft::Options::default()
     };
-    let me = MemberId(config.me);
-    Member::new(Raft::new(options, me, hard_state, committed, now, seed).with_common_tick(), me, &config.group, now)
+    let (me, group) = (MemberId(config.me), generation.raft_group(&config.group));
+    Member::new(Raft::new(options, me, hard_state, committed, now, seed).with_common_tick(), me, &group, now)
 }
 
 /// Returns a master's known slaves, and whether it must wait for them before accepting writes.

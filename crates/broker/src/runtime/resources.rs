@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 use mqcontainer_config::Broker;
 use mqcontainer_env::mailbox::{Receiver, Sender};
 use mqcontainer_env::{Device, Env, PoolShare, WaitingThreads};
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_remoting::Client;
 use mqcontainer_replication::LinkEvent;
 use mqcontainer_replication::follower_task::LeaderEndpoint;
@@ -27,6 +28,7 @@ use crate::messages::action::RegistrationInfo;
 use crate::runtime::actor::{LocalLinks, TaskResult};
 use crate::runtime::handle::{Control, MailboxRequest};
 use crate::runtime::readers::Readers;
+use crate::runtime::replicas::ReplicaClient;
 use crate::runtime::requesters::Neighbors;
 use crate::runtime::startup::{NameServers, RaftSender};
 use crate::tables::metrics::stages::StageMetrics;
@@ -66,6 +68,7 @@ pub(crate) struct PeerResources {
     /// The client for requests to other brokers.
     pub(crate) client: Client,
     pub(crate) namesrv_and_controller_client: Client,
+    pub(crate) generation: Generation,
     pub(crate) name_servers: NameServers,
     /// The members of the broker group according to the NameServers.
     pub(crate) members: watch::Receiver<Option<Members>>,
@@ -152,5 +155,11 @@ impl StatusSenders {
             controller_mode: watch::Sender::new(core.ha.controller_replica().map(Replica::status)),
             catch_up: watch::Sender::new(core.ha.catch_up_status(&core.context)),
         }
+    }
+}
+
+impl PeerResources {
+    pub(super) fn replica_client(&self) -> ReplicaClient {
+        ReplicaClient { client: self.client.clone(), generation: self.generation }
     }
 }

@@ -16,7 +16,6 @@ use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::slave::WITH_RECORDS_FIELD;
 use mqcontainer_protocol::ids::BrokerId;
-use mqcontainer_remoting::Client;
 use mqcontainer_replication::sender::LogState;
 use tokio::sync::watch;
 
@@ -25,6 +24,7 @@ use crate::features::ha::slave_sync::plan::{FetchedTable, Outcome, Refusals, Syn
 use crate::features::ha::slave_sync::watch::{LONG_POLL_TIMEOUT, SLAVE_READS_FIELD, sends_modes_with_groups};
 use crate::messages::event::Event;
 use crate::runtime::actor::{ActorResources, TaskResult};
+use crate::runtime::replicas::ReplicaClient;
 use crate::tables::metadata::request_modes::RequestModes;
 
 /// The timeout of a request for a table or for one of its pages (Java: 3 s for offsets, 30 s for topics and groups).
@@ -45,7 +45,7 @@ const ENTRY_BYTES: usize = 128;
 
 /// Fetches metadata from the master of one slave until the slave's actor ends.
 pub(crate) struct SlaveSyncTask {
-    client: Client,
+    client: ReplicaClient,
     master_addresses: watch::Receiver<MasterAddresses>,
     /// The state of the commit log. Metadata is fetched only while the log is being replicated too.
     log: watch::Receiver<LogState>,
@@ -78,7 +78,7 @@ impl SlaveSyncTask {
         users_synced_with: Option<watch::Receiver<Option<String>>>,
     ) -> SlaveSyncTask {
         SlaveSyncTask {
-            client: resources.peers.client.clone(),
+            client: resources.peers.replica_client(),
             master_addresses: resources.replication.upstream.subscribe(),
             log: resources.replication.log_state.subscribe(),
             is_acting_master: resources.status.is_acting_master.subscribe(),

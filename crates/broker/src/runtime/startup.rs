@@ -26,6 +26,7 @@ use super::ha_fallback;
 use super::handle::{ActorSenders, Exit, Handle, StartedBroker};
 use super::open::open_with_archive;
 use super::readers::{ReaderThreads, Readers};
+use super::replicas::ReplicaClient;
 use super::replication_tasks::ReplicationTaskSpawner;
 use super::requesters::Neighbors;
 use crate::engine::core::Core;
@@ -185,6 +186,7 @@ pub async fn start(
         peers: PeerResources {
             client: peers.client,
             namesrv_and_controller_client: peers.namesrv_and_controller_client,
+            generation: core.ha.generation,
             name_servers: peers.name_servers,
             members: peers.members,
             escapes: peers.escapes,
@@ -238,7 +240,7 @@ pub async fn start(
 fn connect_archive_to_peers(store: &mut Store, core: &Core, peers: &PeerChannels) -> CancellationToken {
     let stop = CancellationToken::new();
     let caller = |client: &Client| Caller {
-        client: client.clone(),
+        client: ReplicaClient { client: client.clone(), generation: core.ha.generation },
         runtime: tokio::runtime::Handle::current(),
         stop: stop.clone(),
     };

@@ -6,9 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::data_version::DataVersion;
 use mqcontainer_protocol::body::static_topic::TopicQueueMappingInfo;
 use mqcontainer_protocol::body::topic::TopicConfig;
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::ids::BrokerId;
 use mqcontainer_protocol::networks::NetworkAddresses;
 use serde::{Deserialize, Serialize};
@@ -61,6 +63,8 @@ pub struct Registration {
     pub uses_elections: bool,
     /// Whether the broker reports that it has data.
     pub holds_data: bool,
+    /// The generation of the broker's store.
+    pub generation: Generation,
     /// The kind of process that the broker runs in.
     pub origin: Origin,
 }
@@ -121,6 +125,20 @@ pub enum RegistrationError {
         /// The id.
         id: BrokerId,
     },
+    /// The name belongs to another generation.
+    #[error(
+        "register broker failed: this replica has generation {refused} of {name}, but generation {present} has that \
+         name here; choose the log to keep with {}",
+        Advice::keep_log(name)
+    )]
+    OtherGeneration {
+        /// Broker name.
+        name: String,
+        /// The generation that has the name.
+        present: Generation,
+        /// The generation of the registration.
+        refused: Generation,
+    },
     /// The table has reached its limit of brokers.
     #[error("{TABLE_FULL} holds {limit} brokers and takes no more")]
     TooManyBrokers {
@@ -150,7 +168,7 @@ impl Table {
     /// that registers under another cluster moves there instead of belonging to both.
     ///
     /// # Errors
-    /// [`RegistrationError`]; the table is unchanged.
+    /// [`RegistrationError`]; the routes are unchanged.
     pub fn register(
         &mut self,
         mut registration: Registration,
@@ -162,6 +180,7 @@ impl Table {
         // registration would leave the other topics without routes.
         registration.topics.retain(|topic, config| topic_name(topic, config).len() <= NAME_BYTES_MAX);
         self.validate(&registration)?;
+        self.admit_generation(&registration, now)?;
         if self.is_outdated(&registration) {
             self.remove_address(&registration.name, &registration.address);
             return Ok(Registered { outdated: true, ..Registered::default() });
@@ -259,8 +278,10 @@ impl Table {
             group.members.iter().any(|(id, member)| *id != MASTER && member.address == registration.address);
         let is_same_broker = holder.address == registration.address
             || holder.connection == connection && holder.ha_address == registration.ha_address;
-        let is_conflict =
-            !is_same_broker && holder.version.state_version == registration.version.state_version && !was_slave;
+        let is_conflict = self.generation_of(&registration.name) == registration.generation
+            && !is_same_broker
+            && holder.version.state_version == registration.version.state_version
+            && !was_slave;
         is_conflict.then_some(&*holder.address)
     }
 

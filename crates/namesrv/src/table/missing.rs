@@ -176,6 +176,7 @@ impl Table {
         let was_missing = !self.groups.contains_key(name) && self.missing.forget(name);
         if was_missing {
             self.data_holders.remove(name);
+            self.generations.remove(name);
             self.elected_masters.remove(name);
             self.brokers_revision += 1;
         }

@@ -21,6 +21,7 @@
 
 mod brokers;
 mod elections;
+mod generations;
 mod kv;
 mod liveness;
 mod missing;
@@ -122,6 +123,8 @@ pub struct Table {
     unwritable: BTreeSet<Arc<str>>,
     missing: missing::MissingBrokers,
     elected_masters: elections::ElectedMasters,
+    /// The registered or missing broker names that have had more than one generation.
+    generations: BTreeMap<Arc<str>, generations::NameGeneration>,
     /// For each registered or missing broker name that has held data, the address of a replica that said so.
     data_holders: BTreeMap<Arc<str>, String>,
     /// Incremented whenever a data holder is recorded.

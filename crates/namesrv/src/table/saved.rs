@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer_protocol::body::route::BrokerRecord;
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::ids::{BrokerId, Millis, millis};
 use mqcontainer_protocol::networks::NetworkAddresses;
 use serde::{Deserialize, Serialize};
 
+use super::generations::NameGeneration;
 use super::missing::{MISSING_TIME_MAX, MissingReplica};
 use super::networks::Addresses;
 use super::{MASTER, Origin, Registration, Table};
@@ -60,6 +62,8 @@ struct SavedGroup {
     cluster: String,
     replicas: Vec<SavedReplica>,
     data_holder: Option<String>,
+    #[serde(default, skip_serializing_if = "Generation::is_first")]
+    generation: Generation,
     elected_master: Option<SavedAddresses>,
     /// Known only for a name without a registered replica.
     topics: Option<Vec<String>>,
@@ -173,6 +177,7 @@ impl Table {
         }
         for (name, saved) in &mut brokers {
             saved.data_holder = self.data_holders.get(name.as_str()).cloned();
+            saved.generation = self.generation_of(name);
             saved.elected_master = self.elected_masters.get(name).map(SavedAddresses::from);
         }
         SavedBrokers { port, brokers }
@@ -199,6 +204,10 @@ impl Table {
             missing.topics = group.topics.map(|topics| topics.into_iter().map(Arc::from).collect());
             if let Some(master) = group.elected_master {
                 self.elected_masters.insert(&name, master.into());
+            }
+            if !group.generation.is_first() {
+                let entry = NameGeneration { generation: group.generation, ..NameGeneration::default() };
+                self.generations.insert(Arc::clone(&name), entry);
             }
             self.data_holders.extend(group.data_holder.map(|address| (name, address)));
         }
@@ -250,12 +259,15 @@ impl Table {
     /// Forgets that a broker name has held data (CLEAR_DATA_HOLDER), and returns whether it had.
     pub(crate) fn clear_data_holder(&mut self, name: &str) -> bool {
         let had_data = self.data_holders.remove(name).is_some();
-        self.brokers_revision += u64::from(had_data);
+        let had_generation = !self.groups.contains_key(name) && self.generations.remove(name).is_some();
+        self.brokers_revision += u64::from(had_data || had_generation);
         had_data
     }
 
     pub(super) fn drop_forgotten_data_holders(&mut self) {
-        self.data_holders.retain(|name, _| self.groups.contains_key(name) || self.missing.0.contains_key(name));
+        let is_known = |name: &str| self.groups.contains_key(name) || self.missing.0.contains_key(name);
+        self.data_holders.retain(|name, _| is_known(name));
+        self.generations.retain(|name, _| is_known(name));
     }
 
     /// Returns what is known about a broker name (GET_BROKER_RECORD).
@@ -264,6 +276,8 @@ impl Table {
         let missing = self.missing.0.get(name).into_iter().flat_map(|group| &group.replicas);
         BrokerRecord {
             data_holder: self.data_holders.get(name).cloned(),
+            generation: self.generation_of(name),
+            refused: self.generations.get(name).map(|entry| entry.refused.clone().into()).unwrap_or_default(),
             replicas: registered.chain(missing.map(|replica| replica.addresses.internal.clone())).collect(),
         }
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::generation::Generation;
 use crate::ids::PhysicalOffset;
 
 /// The header field with which a Controller marks its rejection of a replica that has an unrelated log.
@@ -20,6 +21,9 @@ pub struct StandingRequest {
     pub broker_name: String,
     /// The caller's address, if it is a diverged replica that no NameServer lists. The recipient reports it instead.
     pub unlisted_replica: Option<String>,
+    /// Whether an operator has chosen the recipient's generation, so that it no longer counts as superseded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_chosen: bool,
 }
 
 /// How a replica's commit log relates to the one that its group uses now.
@@ -58,6 +62,25 @@ pub struct LogStanding {
     pub controllers: Vec<String>,
     /// Whether those run Java.
     pub has_java_controllers: bool,
+    /// The generation of its store.
+    #[serde(skip_serializing_if = "Generation::is_first")]
+    pub generation: Generation,
+    /// What a choice between generations must know of it.
+    pub place: Place,
+}
+
+/// A replica's place among the generations of its name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Place {
+    /// The addresses of the running replicas that it knows of and that a NameServer may not list.
+    pub replicas: Vec<String>,
+    /// The DLedger voters or the Controllers in its configuration.
+    pub electors: Vec<String>,
+    /// Whether its configuration makes it a learner.
+    pub is_learner: bool,
+    /// Whether it keeps its store closed.
+    pub is_out: bool,
 }
 
 /// The request RESYNC. The recipient refuses it unless it is still in the state on which the caller has decided.

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::generation::Generation;
+
 use super::static_topic::TopicQueueMappingInfo;
 
 /// Java: `TopicRouteData`.
@@ -108,6 +110,12 @@ pub struct BrokerRecord {
     pub data_holder: Option<String>,
     /// The internal addresses of the registered and the missing replicas.
     pub replicas: Vec<String>,
+    /// The generation whose registrations the NameServer accepts.
+    #[serde(skip_serializing_if = "Generation::is_first")]
+    pub generation: Generation,
+    /// The addresses of the replicas that it has refused because of their generation.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub refused: Vec<String>,
 }
 
 /// Java: `BrokerMemberGroup`.

@@ -180,6 +180,8 @@ pub mod runtime_key {
     pub const REACHES_CONTROLLER: &str = "reachesController";
     /// What a replica waits for and how an operator can end the wait. It is absent unless an operator may have to act.
     pub const WAITS_FOR: &str = "waitsFor";
+    /// The running replicas of another generation, as JSON (generation.rs). It is absent if there are none.
+    pub const GENERATION_CONFLICT: &str = "generationConflict";
     /// The size of the broker's files on the disk of its commit log.
     pub const STORE_USED_BYTES: &str = "storeUsedBytes";
     /// The broker's share of that disk.

@@ -167,7 +167,12 @@ impl Answer for BrokerRecord {
     fn merge(records: Vec<Self>) -> Option<Self> {
         records.into_iter().reduce(|merged, record| {
             let replicas: BTreeSet<String> = merged.replicas.into_iter().chain(record.replicas).collect();
-            BrokerRecord { data_holder: merged.data_holder.or(record.data_holder), replicas: Vec::from_iter(replicas) }
+            BrokerRecord {
+                data_holder: merged.data_holder.or(record.data_holder),
+                replicas: Vec::from_iter(replicas),
+                generation: merged.generation.max(record.generation),
+                refused: [merged.refused, record.refused].concat(),
+            }
         })
     }
 }

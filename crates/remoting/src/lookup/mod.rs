@@ -143,9 +143,10 @@ impl<'a> Lookup<'a> {
         let registered = Lookup::new(self.client, &older, self.timeout).replicas("", broker_name).await;
         records.answered += registered.answered;
         records.failures.extend(registered.failures);
-        let record = registered
-            .value
-            .map(|ReplicaAddresses(replicas)| BrokerRecord { data_holder: None, replicas: Vec::from_iter(replicas) });
+        let record = registered.value.map(|ReplicaAddresses(replicas)| BrokerRecord {
+            replicas: Vec::from_iter(replicas),
+            ..BrokerRecord::default()
+        });
         records.value = BrokerRecord::merge(records.value.into_iter().chain(record).collect());
         records
     }

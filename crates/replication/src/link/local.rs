@@ -7,6 +7,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use mqcontainer_env::mailbox::{self, Receiver, Sender, oneshot};
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::ha::{Hello, Report, TransferHeader, Welcome};
 use tokio::sync::watch;
 
@@ -19,6 +20,8 @@ const FRAMES_MAX: usize = 16;
 pub struct ConnectRequest {
     /// The follower's hello.
     pub hello: Hello,
+    /// The follower's generation.
+    pub generation: Generation,
     /// Channel on which the leader returns the accepted link.
     pub reply: oneshot::Sender<AcceptedLink>,
 }
@@ -42,9 +45,9 @@ impl LocalLink {
     ///
     /// # Errors
     /// Returns [`LinkError::PeerClosed`] if the leader has stopped or rejects the follower.
-    pub async fn connect(&self, hello: Hello) -> Result<AcceptedLink, LinkError> {
+    pub async fn connect(&self, hello: Hello, generation: Generation) -> Result<AcceptedLink, LinkError> {
         let (reply, response) = oneshot::channel();
-        self.0.send(ConnectRequest { hello, reply }).await.map_err(|_| LinkError::PeerClosed)?;
+        self.0.send(ConnectRequest { hello, generation, reply }).await.map_err(|_| LinkError::PeerClosed)?;
         response.await.map_err(|_| LinkError::PeerClosed)
     }
 }

@@ -9,6 +9,7 @@ use std::io::{self, IoSlice};
 use bytes::{Buf, Bytes, BytesMut};
 use mqcontainer_env::mailbox::Receiver;
 use mqcontainer_env::{ListeningSocket, ReadHalf, Stream, WriteHalf};
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::ha::{
     Dialect, EPOCH_BYTES, GREETING, HELLO_BYTES, HELLO_TERM_BYTES, Hello, LEADER_INFO_BYTES, Report, TransferHeader,
     WELCOME_BYTES, Welcome,
@@ -50,24 +51,29 @@ pub(crate) enum FollowerHello {
     Learner(Hello),
 }
 
-/// Reads the follower's first message.
+/// Reads the follower's first message, and the generation that precedes it.
 ///
 /// # Errors
 /// Returns [`LinkError`] if the message is invalid or the follower disconnects first.
-pub(crate) async fn read_hello(reader: &mut ReadHalf) -> Result<FollowerHello, LinkError> {
+pub(crate) async fn read_hello(reader: &mut ReadHalf) -> Result<(FollowerHello, Generation), LinkError> {
     let mut bytes = [0; HELLO_BYTES];
     reader.read_exact(&mut bytes[..FIRST_READ_BYTES]).await.map_err(to_link_error)?;
     if bytes[..4] != GREETING.to_be_bytes() {
         let report = Report::decode(Dialect::Java, &bytes).ok_or(LinkError::PeerClosed)?;
-        return Ok(FollowerHello::Java(report));
+        return Ok((FollowerHello::Java(report), Generation::FIRST));
     }
     reader.read_exact(&mut bytes[FIRST_READ_BYTES..]).await.map_err(to_link_error)?;
+    let generation = Generation::from_preamble(&bytes);
+    if generation.is_some() {
+        bytes = read_array(reader).await?;
+    }
     let term = match Hello::has_term(&bytes)? {
         false => None,
         true => Some(read_array::<HELLO_TERM_BYTES>(reader).await?),
     };
     let hello = Hello::decode(&bytes, term);
-    Ok(if Hello::is_learner(&bytes) { FollowerHello::Learner(hello) } else { FollowerHello::Native(hello) })
+    let hello = if Hello::is_learner(&bytes) { FollowerHello::Learner(hello) } else { FollowerHello::Native(hello) };
+    Ok((hello, generation.unwrap_or_default()))
 }
 
 /// The leader's response to a hello.

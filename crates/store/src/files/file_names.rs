@@ -63,6 +63,7 @@ table! {
     PREVIOUS_EPOCHS    = "epochFileCheckpoint.bak", Backup::Omitted, Restore::Removed;
 
     // The replica's place in its group. `tools/backup/identity.rs` decides which of the copies a restored store gets.
+    GENERATION         = "generation",              Backup::Copied,  Restore::Removed;
     SLAVES             = "slaves",                  Backup::Copied,  Restore::OwnStep;
     RAFT_STATE         = "raftState",               Backup::Copied,  Restore::Removed;
     RAFT_PEERS         = "raftPeers",               Backup::Copied,  Restore::Removed;

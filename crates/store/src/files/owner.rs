@@ -124,7 +124,8 @@ pub fn is_copy(disk: &dyn Disk, store: &StoreOptions) -> bool {
 }
 
 /// Returns whether `mqcontainer restore` has marked the store, and no broker has opened it since.
-pub(crate) fn is_restored(disk: &dyn Disk, store: &StoreOptions) -> bool {
+#[must_use]
+pub fn is_restored(disk: &dyn Disk, store: &StoreOptions) -> bool {
     read_marker(disk, &store.root).is_some_and(|marker| marker.lock_inode == RESTORED_INODE)
 }
 

@@ -255,7 +255,7 @@ fn copy_log_files(log: &CommitLog, disk: &dyn Disk, from: PhysicalOffset, quaran
 /// store then starts empty and can resync from another broker. Returns that directory, or `None` if there is no marker.
 /// If a crash interrupts the move, the marker remains, and the next start moves the rest to the same quarantine
 /// directory.
-pub(crate) fn quarantine_store_if_requested(
+pub fn quarantine_store_if_requested(
     options: &StoreOptions,
     disk: &dyn Disk,
     now: Millis,

@@ -27,6 +27,7 @@ mod arguments;
 mod capture;
 mod create;
 mod error;
+mod generation;
 mod identity;
 mod install;
 mod log_copy;
@@ -67,6 +68,8 @@ pub struct Context<'a> {
     pub host_env: &'a HostEnv,
     /// The brokers of the configuration.
     pub brokers: &'a [Broker],
+    /// Whether the configuration is a cluster file, which lists all replicas.
+    pub is_cluster_file: bool,
     /// The other hosts of a cluster file.
     pub other_hosts: Vec<&'a ListedHost>,
     /// The archive's bucket, which a configuration can have without any broker.

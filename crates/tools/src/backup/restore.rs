@@ -17,6 +17,7 @@ use super::Context;
 use super::archive_copy::bucket_url;
 use super::arguments::{RestoreArguments, label, select};
 use super::error::Error;
+use super::generation;
 use super::identity::MEMBERSHIP_FILES;
 use super::install::Target;
 use super::manifest::{Manifest, SavedStore, StoreSummary};
@@ -93,7 +94,7 @@ fn note_other_hosts(targets: &[Target<'_>], is_new_group: bool, context: &Contex
         };
         out.note(format_args!(
             "{purpose} the same restore must also have run on {} before any replica starts. Otherwise the restored \
-             replicas receive the newer data of the others, or the others stop replicating.",
+             replicas receive the newer data of the others, or one side stays out.",
             hosts.join(" and ")
         ));
     }
@@ -193,6 +194,9 @@ fn restore_from_backup(
         restored.set_aside = target.clear()?.map(|dir| dir.display().to_string());
         restored.has_old_data = restored.set_aside.is_some();
         target.copy(backup, saved, arguments.new_group)?;
+        if arguments.new_group {
+            generation::begin_after_backup(context, target.broker, manifest.started_at)?;
+        }
         let log_end = target.rebuild(saved, context.now, &mut |line| out.note(line))?;
         if log_end.0 < saved.summary.log_end {
             out.warn_incomplete(format_args!(
@@ -303,6 +307,10 @@ fn restore_in_place(
         let descriptions: Vec<&str> = changes.iter().map(|change| change.description.as_str()).collect();
         out.confirm(arguments.yes, format_args!("{}{new_group}", descriptions.join(", and ")))?;
         for (target, change) in targets.iter().zip(&changes) {
+            // The generation comes first, so that no interruption leaves a store of the old one without its votes.
+            if arguments.new_group {
+                generation::begin_in_place(context, target.broker)?;
+            }
             target.remove_state_files(change.files_to_remove)?;
             target.record_restore(context.now, arguments.new_group)?;
             target.complete()?;

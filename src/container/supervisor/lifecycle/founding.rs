@@ -82,7 +82,8 @@ impl LifecycleTask {
     pub(super) fn spawn_survey(&self, started: &StartedBroker) -> watch::Receiver<Option<Arc<str>>> {
         let changes = self.founding_obstacle.subscribe();
         if self.config.uses_elections() {
-            let surveyor = Surveyor::new(&self.shared, &self.config, self.is_restored);
+            let generation = started.registrations.borrow().generation;
+            let surveyor = Surveyor::new(&self.shared, &self.config, self.is_restored).with_generation(generation);
             let (broker, published) = (started.handle.clone(), self.founding_obstacle.clone());
             let tasks = started.replication_tasks.clone();
             drop(started.replication_tasks.spawn(TaskKind::Supervisor, &self.label, async move {

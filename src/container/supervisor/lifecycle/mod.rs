@@ -10,6 +10,8 @@
 //!                                        unregistered -> no more requests -> stopped -> Stopped
 //! ```
 //!
+//! A replica of an elected group asks the others for their generations before it opens its store (`generation.rs`).
+//!
 //! The startup gate responds to clients with `SYSTEM_BUSY` until it is opened. A broker's `upstream` holds the known
 //! addresses of its master. Its `OnlineStatus` says whether it is pre-online or online, or whether its commit log has
 //! diverged from another broker's.
@@ -24,6 +26,7 @@
 
 mod divergence;
 mod founding;
+mod generation;
 mod serve;
 mod slave_search;
 mod start;
@@ -42,6 +45,7 @@ use super::restart::{Action, Event, RestartBackoff};
 use super::status::State;
 use super::store_dirs::StoreRoots;
 use crate::container::dledger::group_member::DledgerMember;
+use crate::container::generation::Responder;
 use crate::container::shared::Shared;
 
 /// Maximum number of start attempts for a master while the NameServers route its broker name to another live master.
@@ -201,6 +205,8 @@ struct RunningBroker {
     members: watch::Sender<Option<Members>>,
     /// The broker's membership in its DLedger group, if any.
     dledger_member: Option<DledgerMember>,
+    /// What a replica of an elected group says about its generation.
+    responder: Option<Arc<Responder>>,
 }
 
 struct LifecycleTask {
@@ -216,7 +222,7 @@ struct LifecycleTask {
     last_config: watch::Sender<Arc<mqcontainer_config::Broker>>,
     upstream: Arc<watch::Sender<MasterAddresses>>,
     raft_status: watch::Sender<Option<RaftStatusReceiver>>,
-    /// Why the broker must not become the first master of its name.
+    /// Why the broker must not become the first master of its name, or must stay out because of its generation.
     founding_obstacle: watch::Sender<Option<Arc<str>>>,
     /// Whether a start has found a restored or copied store.
     is_restored: bool,

@@ -19,7 +19,7 @@ use crate::container::supervisor::status::State;
 impl LifecycleTask {
     /// Runs until the broker exits or a stop is requested, then releases all its resources.
     pub(super) async fn serve(&mut self, running: RunningBroker) -> StopReason {
-        let RunningBroker { mut started, ports, members, mut dledger_member } = running;
+        let RunningBroker { mut started, ports, members, mut dledger_member, responder } = running;
         let reported_master = self.shared.registrar.subscribe_to_master(&self.config.identity);
         let local_master = self.shared.masters.subscribe(&self.config.identity);
         let mut upstream_changes = self.upstream.subscribe();
@@ -33,6 +33,7 @@ impl LifecycleTask {
         self.update_upstream();
         divergence::spawn(&self.shared, &self.config, &self.label, started.is_diverged.clone());
         let mut address_conflict = self.watch_own_address();
+        let mut other_generation = self.watch_generations(responder, &started.handle);
         let mut founding_obstacle = self.spawn_survey(&started);
         self.spawn_slave_search(&started, &members);
         let failure = loop {
@@ -44,6 +45,7 @@ impl LifecycleTask {
                     failure_reason(task_result).unwrap_or_else(|| "the broker stopped unexpectedly".to_owned())
                 ),
                 reason = &mut address_conflict => break Some(reason),
+                reason = &mut other_generation => break Some(reason),
                 // The broker's topics or configuration have changed.
                 Ok(()) = started.registrations.changed() => {
                     let previous_endpoint = self.config.client_endpoint();

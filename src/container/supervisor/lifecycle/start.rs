@@ -6,6 +6,7 @@ use std::sync::Arc;
 use mqcontainer_auth::SharedAccessTable;
 use mqcontainer_broker::{PeerChannels, StartedBroker};
 use mqcontainer_env::{Env, ListeningSocket};
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_raft::Placement;
 use mqcontainer_remoting::BACKLOG;
 use mqcontainer_store::Progress;
@@ -17,6 +18,7 @@ use super::{LifecycleTask, RunningBroker, StopReason};
 use crate::cluster::escape;
 use crate::container::dledger::group_member::DledgerMember;
 use crate::container::dledger::peers;
+use crate::container::generation::Responder;
 use crate::container::secured_stores::on_pool;
 use crate::container::supervisor::own_address;
 use crate::container::supervisor::ports::{BrokerPorts, StartupGate};
@@ -35,15 +37,15 @@ impl LifecycleTask {
         self.shared.process_status.add_broker_address(self.config.client_endpoint());
         self.check_before_binding().await.map_err(StopReason::Failed)?;
         self.prepare_founding(&progress).await?;
-        let gate = StartupGate::new(&self.config, &progress, &self.shared);
-        let env = self.create_env();
-        let users = SharedAccessTable::new();
+        let (env, users) = (self.create_env(), SharedAccessTable::new());
+        let responder = self.create_responder(&users).await?;
+        let gate = StartupGate::new(&self.config, &progress, &self.shared, responder.clone());
         let ports = self.open_ports(&gate, &users, &env).await.map_err(StopReason::Failed)?;
-        let ha_listener = match self.bind_ha_port() {
-            Ok(listener) => listener,
-            Err(error) => {
+        let (ha_listener, generation) = match self.join_replicas(responder.as_deref(), &progress).await {
+            Ok(joined) => joined,
+            Err(reason) => {
                 ports.close().await;
-                return Err(StopReason::Failed(error.reason()));
+                return Err(reason);
             }
         };
         self.update_upstream();
@@ -52,7 +54,7 @@ impl LifecycleTask {
         let escapes =
             escape::start(|| self.shared.escape_context(&self.config), &self.config, &self.tasks, &self.label);
         let (listener, local_links, mut dledger_member) =
-            DledgerMember::prepare(&self.shared.dledger_transport, &self.config, ha_listener);
+            DledgerMember::prepare(&self.shared.dledger_transport, (&self.config, generation), ha_listener);
         let peer_channels = PeerChannels {
             listener,
             link_security: self.shared.link_security.clone(),
@@ -110,7 +112,7 @@ impl LifecycleTask {
         self.update_upstream();
         self.state.send_replace(State::Serving(serving));
         self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_visible_to_local_slaves);
-        Ok(RunningBroker { started, ports, members, dledger_member })
+        Ok(RunningBroker { started, ports, members, dledger_member, responder })
     }
 
     /// Returns an environment whose tasks and I/O jobs are charged to this run of the broker.
@@ -187,6 +189,19 @@ impl LifecycleTask {
             gate.open(started.handle.clone());
         }
         Ok(())
+    }
+
+    /// Waits until the replica's generation may serve, and returns it with the HA port.
+    async fn join_replicas(
+        &self,
+        responder: Option<&Responder>,
+        progress: &Arc<Progress>,
+    ) -> Result<(ListeningSocket, Generation), StopReason> {
+        if let Some(responder) = responder {
+            self.await_admission(responder, progress).await?;
+        }
+        let listener = self.bind_ha_port().map_err(|error| StopReason::Failed(error.reason()))?;
+        Ok((listener, responder.map(Responder::generation).unwrap_or_default()))
     }
 
     /// Binds the HA port, to which slaves connect.

@@ -8,7 +8,9 @@
 use std::sync::Arc;
 
 use mqcontainer_config::Role;
+use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::controller::ReplicaInfoRequest;
 use mqcontainer_protocol::ids::Now;
 use mqcontainer_protocol::raft::Term;
 use mqcontainer_replication::progress;
@@ -18,6 +20,7 @@ use crate::engine::core::Core;
 use crate::features::ha::controller_mode::replica::BrokerState;
 use crate::features::ha::controller_mode::sync_state_set::{LogEnds, SlaveLink};
 use crate::features::ha::controller_mode::{ALL_IN_SYNC_STATE_SET, Effect, Replica, ReplicaCall, ReplicaFile};
+use crate::features::ha::generation::check_assignment;
 use crate::handlers::ha::dledger::append_marker_action;
 use crate::handlers::responses::DurabilityAdvanced;
 use crate::messages::action::{Action, AfterCall};
@@ -51,7 +54,14 @@ impl Core {
         };
         let (now, id) = (self.context.time.wall, replica.id().unwrap_or_default());
         match effect {
-            Effect::Call(address, command, call) => {
+            Effect::Call(address, mut command, call) => {
+                if call.is_to_controller() && !self.ha.generation.is_first() {
+                    self.ha.generation.encode(&mut command.ext);
+                    // The Controllers of another generation then refuse to name their leader, so the search goes on.
+                    if command.code == request::CONTROLLER_GET_METADATA_INFO {
+                        ReplicaInfoRequest { broker_name: &self.context.identity.name }.encode(&mut command.ext);
+                    }
+                }
                 let then = AfterCall::ControllerMode(call);
                 actions.push(Action::CallPeer { address, command, timeout_millis: CALL_TIMEOUT_MILLIS, then });
             }
@@ -167,7 +177,11 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         let now = self.context.time;
-        self.with_replica(actions, |replica, effects| replica.on_response(now, response, effects));
+        let (call, mut response) = response;
+        if matches!(call, ReplicaCall::Heartbeat(..)) {
+            response = response.map(|response| check_assignment(self.ha.generation, response));
+        }
+        self.with_replica(actions, |replica, effects| replica.on_response(now, (call, response), effects));
     }
 
     pub(crate) fn on_controller_mode_file_saved(

@@ -106,6 +106,7 @@ impl Core {
             request::GET_BROKER_EPOCH_CACHE => {
                 let mut response = self.ha.epoch_cache_response(&self.context);
                 self.ha.founding_fields(&self.metadata, &self.context).encode(&mut response.ext);
+                self.ha.generation.encode(&mut response.ext);
                 Ok(response.into())
             }
             request::GET_BROKER_CONFIG => Ok(broker_config::get_config(&self.config_version, &self.context).into()),

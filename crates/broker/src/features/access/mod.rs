@@ -36,6 +36,7 @@ pub(crate) use file::LoadError;
 pub(crate) use replicas::ReplicaGroupView;
 
 use mqcontainer_auth::{Credentials, SharedAccessTable};
+use mqcontainer_protocol::command::Command;
 
 /// What a broker needs from its container to manage users.
 #[derive(Clone, Debug, Default)]
@@ -46,4 +47,12 @@ pub struct AccessContext {
     pub credentials: Option<Credentials>,
     /// The credentials of the cluster's containers, each of which is a super user.
     pub container_credentials: Vec<Credentials>,
+}
+
+impl AccessContext {
+    /// Returns whether a super user has signed `command`. Until the broker has loaded its users, only containers are.
+    #[must_use]
+    pub fn is_from_super_user(&self, command: &Command) -> bool {
+        caller::Caller::identify(command, &self.table.get(), &self.container_credentials).is_super()
+    }
 }

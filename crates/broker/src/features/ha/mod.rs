@@ -4,6 +4,7 @@
 //! - `replication/` replicates the commit log, in every mode.
 //! - `repair/` fetches damaged records from the other replicas, in every mode.
 //! - `condition.rs` compares this replica's losses with the condition of the others.
+//! - `generation.rs` keeps the requests between replicas within one generation.
 //! - `term_state/` passes a master's in-memory state to its successor.
 //! - `slave_sync/` copies topics, groups and offsets to a slave.
 //! - `acting_master/` applies when the role comes from the configuration. It implements the pre-online phase, in which
@@ -24,6 +25,7 @@ pub mod acting_master;
 pub(crate) mod condition;
 pub mod controller_mode;
 pub mod dledger;
+pub mod generation;
 pub mod member_group;
 pub(crate) mod repair;
 pub mod replication;
@@ -32,6 +34,7 @@ pub mod state_error;
 pub(crate) mod term_state;
 pub(crate) mod upstream;
 
+use mqcontainer_protocol::generation::{Generation, ReplicaReport};
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
 use mqcontainer_quorum::ReplicatedLog;
 
@@ -49,6 +52,10 @@ use replication::slaves_ahead::SlavesAhead;
 /// broker has one, whether it is a master or a slave.
 #[derive(Debug)]
 pub struct HaState {
+    /// The generation of the store, which is the same for as long as the broker runs.
+    pub generation: Generation,
+    /// The running replicas of other generations, as the container has last found them.
+    pub(crate) rivals: Vec<ReplicaReport>,
     /// The pre-online and acting master state of a broker whose role comes from its configuration.
     pub(crate) group: GroupState,
     /// The replication state of the commit log. In DLedger mode it includes the Raft member.

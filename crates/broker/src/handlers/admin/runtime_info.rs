@@ -93,6 +93,9 @@ fn add_own_keys(ha: &HaState, context: &BrokerContext, status: &OwnStatus<'_>, t
     table.insert(runtime_key::CHECKS_FORWARDED_CALLER, true);
     table.insert(runtime_key::LIMITS_GROUPS, true);
     table.insert(runtime_key::SLAVES_EXPECTED, ha.replicas_expected(context));
+    if let Some(conflict) = ha.generation_conflict() {
+        table.insert(runtime_key::GENERATION_CONFLICT, serde_json::json!(conflict));
+    }
     if let Some(reason) = ha.waits_for_operator(context) {
         table.insert(runtime_key::WAITS_FOR, reason);
     } else if context.is_slave() {

@@ -6,6 +6,7 @@ pub(crate) mod condition;
 pub(crate) mod controller_mode;
 pub(crate) mod dledger;
 pub(crate) mod founding;
+mod generation;
 pub(crate) mod placement;
 pub(crate) mod repair;
 pub mod replication;

@@ -22,6 +22,7 @@ use mqcontainer_env::mailbox::Sender;
 use mqcontainer_env::{Device, Env, PoolError, TaskKind};
 use mqcontainer_protocol::codes::{own, request};
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_remoting::{Client, Request};
 use tokio::sync::watch;
 
@@ -51,6 +52,7 @@ pub(crate) struct UserService {
     env: Env,
     /// The broker's label in task names and log lines.
     broker_label: Arc<str>,
+    generation: Generation,
     /// A client without credentials. Each request is signed explicitly, or forwarded with its original signature.
     client: Client,
     storage: Storage,
@@ -110,6 +112,7 @@ impl UserService {
             context,
             env: env.clone(),
             broker_label: Arc::clone(&resources.broker_label),
+            generation: resources.peers.generation,
             client: resources.peers.client.with_credentials(None),
             storage,
             actor,

@@ -22,6 +22,7 @@ use super::{LONG_POLL_TIMEOUT, SUPPORTS_SYNC_FIELD, UserService, response_creden
 use crate::basics::error::Error;
 use crate::features::access::java_master;
 use crate::features::access::storage::Snapshot;
+use crate::features::ha::generation::{check_response, stamp_request};
 
 /// The timeout of a request that is not a long poll.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -173,6 +174,8 @@ impl UserService {
         mut command: Command,
         timeout: Duration,
     ) -> Result<Command, Failure> {
+        let code = command.code;
+        stamp_request(self.generation, &mut command);
         credentials.sign(&mut command);
         let response = self.client.call(master, command, timeout).await.map_err(|error| {
             // Reset the client's reconnect backoff, which would otherwise grow to several seconds and delay the retry.
@@ -181,6 +184,7 @@ impl UserService {
             }
             Failure::Unavailable(error.to_string())
         })?;
+        let response = check_response(self.generation, code, response);
         let reason = || format!("code {}: {}", response.code, response.remark.as_deref().unwrap_or_default());
         match response.code {
             response::SUCCESS => Ok(response),

@@ -35,6 +35,7 @@ impl ActorHost {
         let peers = &self.resources.peers;
         let client = if is_to_controller { &peers.namesrv_and_controller_client } else { &peers.client };
         let (client, task_result_sender) = (client.clone(), self.resources.task_result_sender.clone());
+        let replica_client = peers.replica_client();
         let task = async move {
             let timeout = Duration::from_millis(timeout_millis);
             let response = match &address {
@@ -42,7 +43,7 @@ impl ActorHost {
                     // The brokers of a container share their connection to a Controller, and the tick for heartbeats.
                     let result = match is_to_controller {
                         true => client.call_batched(address, command, timeout).await,
-                        false => client.call(address, command, timeout).await,
+                        false => replica_client.call(address, command, timeout).await,
                     };
                     result.map_err(|error| {
                         if should_reset_connection(&then, &error) {

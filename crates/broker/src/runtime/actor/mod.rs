@@ -414,6 +414,7 @@ impl Actor {
             }
             Control::SetPlacement(placement) => self.machine.core.ha.set_placement(placement),
             Control::SetMayFound(may_found) => self.machine.core.ha.set_may_found(may_found),
+            Control::SetRivals(rivals) => self.machine.core.ha.set_rivals(rivals),
             Control::Inspect(inspect) => inspect(&self.machine.core),
             Control::FindRequester(query) => self.host.answer_neighbor(&self.machine.core, query),
             Control::ConnectionClosed(connection) => self.on_connections_closed(&[connection.id()]),

@@ -89,6 +89,8 @@ pub struct Snapshot {
     pub findings: StoreFindings,
     /// Why this replica of an elected group leads only if no other can.
     pub impairment: Option<Impairment>,
+    /// The number of running replicas that have this name and another generation.
+    pub rival_replicas: usize,
     /// The state of the archive, if the store has one.
     pub archive: Option<ArchiveStatus>,
     /// Metrics of the timer wheel, if the store has one.

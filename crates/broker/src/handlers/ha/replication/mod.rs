@@ -276,6 +276,7 @@ impl HaState {
             FlushDiskType::Async => end,
         };
         LogState {
+            generation: self.generation,
             min_offset: context.view.log_range().0,
             end,
             acknowledgeable_end: durable,

@@ -85,6 +85,8 @@ impl HaState {
             unlisted_replicas: self.links.unlisted_replicas(now).map(str::to_owned).collect(),
             controllers: context.config.controller_mode.iter().flat_map(|mode| mode.controllers.clone()).collect(),
             has_java_controllers: self.controller_replica().is_some_and(Replica::has_java_controller),
+            generation: self.generation,
+            place: self.place(&context.config),
         }))
     }
 }

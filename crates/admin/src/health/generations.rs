@@ -1,0 +1,65 @@
+//! The rule for a broker name whose running replicas have different generations. A replica that stays out explains that
+//! itself, but only the NameServers of its own group know it.
+
+use std::collections::BTreeSet;
+
+use mqcontainer_config::advice::Advice;
+use mqcontainer_protocol::generation::Conflict;
+use mqcontainer_protocol::headers::operations::runtime_key;
+
+use super::{BrokerReport, Finding, Subject};
+
+/// Returns one finding for each name with a conflict. The first report of a name should be its master's.
+pub(super) fn check_generations<'a>(reports: impl Iterator<Item = &'a BrokerReport>) -> Vec<Finding> {
+    let mut names = BTreeSet::new();
+    let findings = reports.filter_map(|report| {
+        let json = report.runtime.as_ref().ok()?.0.get(runtime_key::GENERATION_CONFLICT)?;
+        let conflict = serde_json::from_str(json).ok()?;
+        names.insert(&report.broker.name).then(|| describe(&report.broker.name, &report.broker.address, &conflict))
+    });
+    findings.collect()
+}
+
+fn describe(name: &str, address: &str, Conflict { generation, rivals }: &Conflict) -> Finding {
+    let others = rivals.iter().map(|rival| format!("{} (generation {})", rival.address, rival.generation));
+    let others = Vec::from_iter(others).join(" and ");
+    let (description, next_step) = if rivals.iter().all(|rival| rival.stage.is_out()) {
+        (
+            format!("{name} runs as generation {generation}, and its replicas at {others} stay out with their data"),
+            format!(
+                "To make them copy this group's log, run {}. That quarantines their stores. Then add their hosts to \
+                 this group's file, if it lacks them.",
+                Advice::keep_log_at(name, address)
+            ),
+        )
+    } else {
+        (
+            format!("two groups have the name {name}: generation {generation} at {address}, and that at {others}"),
+            format!(
+                "Both may accept messages. Stop the one that is a mistake, or choose with {}, where ADDRESS is a \
+                 replica of the group to keep. The other group's stores are quarantined.",
+                Advice::keep_log(name)
+            ),
+        )
+    };
+    Finding { next_step: Some(next_step), ..Finding::problem(Subject::BrokerName(name.to_owned()), description) }
+}
+
+#[cfg(test)]
+mod tests {
+    use mqcontainer_protocol::generation::{Generation, ReplicaReport, Stage};
+
+    use super::*;
+    use crate::health::FindingKind;
+
+    #[test]
+    fn only_replicas_that_stay_out_get_a_command_that_can_be_pasted() {
+        for (stage, command) in [(Stage::Superseded, "--keep c:1"), (Stage::Master, "--keep ADDRESS")] {
+            let (name, address) = ("b".to_owned(), "a:1".to_owned());
+            let rivals = vec![ReplicaReport { name, address, generation: Generation::FIRST, stage, has_data: true }];
+            let finding = describe("b", "c:1", &Conflict { generation: Generation::FIRST.next(7), rivals });
+            assert_eq!(finding.kind, FindingKind::Problem);
+            assert!(finding.to_string().contains(command), "{finding}");
+        }
+    }
+}
