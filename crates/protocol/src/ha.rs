@@ -18,6 +18,8 @@
 //! releases skip. The slave may then ask for one before its first report:
 //!   slave  -> master   -2 i32 | offset i64
 //!   master -> slave    -2 i32 | offset i64 | length i32 | the sample before that offset
+//! A master that has a cluster id lists it after its epochs too, padded with zeros. A slave with another id closes the link:
+//!   master -> slave    .. | n x (-3 i32 | eight bytes of the id)
 //! In a DLedger group the handshakes have version 2 and more fields (the leader's precede its list of epochs):
 //!   follower -> leader   .. | term i32
 //!   leader -> follower   .. | term i32 | remoting port u16 | address 16 bytes (IPv6, or IPv4-mapped)
@@ -55,6 +57,9 @@ const CONFIRM_OFFSET_MARKER: i32 = -1;
 
 /// The number of the entry in a master's list of epochs that carries the end of its restored log.
 const RESTORED_END_MARKER: i32 = -1;
+
+/// The number of the entries in a master's list of epochs that each carry eight bytes of its cluster id.
+const CLUSTER_ID_MARKER: i32 = -3;
 
 /// Value of the epoch field that marks the offer of a sample of the log, the request for one, and the response.
 #[doc(hidden)]
@@ -257,6 +262,29 @@ impl Welcome {
     #[doc(hidden)]
     pub fn offers_samples(&self) -> bool {
         self.epochs.iter().any(|entry| entry.number == SAMPLE_MARKER)
+    }
+
+    /// Adds the master's cluster id, which must have no zero byte. Does nothing if there are no epochs, for the same reason
+    /// as [`Welcome::offer_samples`].
+    #[doc(hidden)]
+    pub fn announce_cluster_id(&mut self, id: &str) {
+        let Some(newest) = self.epochs.iter().rposition(|entry| entry.number >= 0) else { return };
+        let entries = id.as_bytes().chunks(size_of::<i64>()).map(|chunk| {
+            let mut bytes = [0; size_of::<i64>()];
+            bytes[..chunk.len()].copy_from_slice(chunk);
+            Epoch { number: CLUSTER_ID_MARKER, start: PhysicalOffset(i64::from_be_bytes(bytes)) }
+        });
+        // The entry for a restored end must stay the last.
+        let markers = self.epochs.split_off(newest + 1);
+        self.epochs.extend(entries.chain(markers));
+    }
+
+    /// Returns the id that was passed to [`Welcome::announce_cluster_id`].
+    #[doc(hidden)]
+    pub fn cluster_id(&self) -> Option<Vec<u8>> {
+        let entries = self.epochs.iter().filter(|entry| entry.number == CLUSTER_ID_MARKER);
+        let id = Vec::from_iter(entries.flat_map(|entry| entry.start.0.to_be_bytes()).filter(|byte| *byte != 0));
+        (!id.is_empty()).then_some(id)
     }
 
     /// Announces that the master was restored from a copy, and began to lead when its log ended at `end`. The entry is
@@ -509,5 +537,24 @@ mod tests {
         newer_version[5] = 3;
         assert_eq!(Welcome::parse_fixed_part(&newer_version), Err(FrameError::Version(3)));
         assert_eq!(Welcome::parse_fixed_part(&[0; WELCOME_BYTES]), Err(FrameError::Greeting));
+    }
+
+    #[test]
+    fn a_cluster_id_follows_the_epochs_and_leaves_the_other_markers_in_place() {
+        let epoch = Epoch { number: 7, start: PhysicalOffset(0) };
+        for id in ["p", "eight.ch", "mq-mqcontainer.production"] {
+            let mut welcome = Welcome { end: PhysicalOffset(9), epochs: vec![epoch], reign: None };
+            welcome.offer_samples();
+            welcome.announce_restored_end(PhysicalOffset(5));
+            assert_eq!(welcome.cluster_id(), None);
+            welcome.announce_cluster_id(id);
+            assert_eq!(welcome.cluster_id().as_deref(), Some(id.as_bytes()));
+            assert!(welcome.offers_samples() && welcome.restored_end() == Some(PhysicalOffset(5)));
+            // Every release skips an entry whose number does not increase.
+            assert!(welcome.epochs[0] == epoch && welcome.epochs[1..].iter().all(|entry| entry.number < 0));
+        }
+        let mut without_epochs = Welcome { end: PhysicalOffset(0), epochs: Vec::new(), reign: None };
+        without_epochs.announce_cluster_id("p");
+        assert_eq!(without_epochs.epochs, []);
     }
 }

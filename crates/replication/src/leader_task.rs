@@ -252,7 +252,7 @@ impl LeaderTask {
             }
             FollowerHello::Native(hello) | FollowerHello::Learner(hello) => {
                 let welcome = match self.respond_to_hello(hello, remote.ip()).await {
-                    Ok(welcome) => welcome.encode(),
+                    Ok(welcome) => self.security.with_cluster_id(welcome).encode(),
                     Err(reason) => return self.log_rejection(remote, &reason),
                 };
                 let send_welcome = async {

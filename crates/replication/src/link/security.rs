@@ -20,6 +20,7 @@ use mqcontainer_env::{
     Acceptor, ClusterId, ConnectionLimit, Env, HandshakeLimiter, ListeningSocket, Stream, TlsClient, TlsMode,
     TlsServer, WhenFull,
 };
+use mqcontainer_protocol::ha::Welcome;
 use mqcontainer_protocol::host_port::HostPort;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -126,6 +127,23 @@ impl LinkSecurity {
     /// would not understand anything that came before that.
     pub fn cluster_id(&self) -> Option<&ClusterId> {
         self.0.cluster_id.get().map(Arc::as_ref)
+    }
+
+    /// Adds the cluster id to a leader's `welcome`. The follower compares the ids, because its hello has no room for
+    /// anything that an older leader would skip.
+    pub(crate) fn with_cluster_id(&self, mut welcome: Welcome) -> Welcome {
+        if let Some(id) = self.cluster_id() {
+            welcome.announce_cluster_id(id.as_str());
+        }
+        welcome
+    }
+
+    /// Fails if the `welcome` of the leader at `peer` has another cluster id. The follower must not have acted on it yet.
+    pub(crate) fn check_cluster_id(&self, peer: SocketAddr, welcome: &Welcome) -> io::Result<()> {
+        match self.cluster_id().zip(welcome.cluster_id()) {
+            Some((id, theirs)) => Ok(id.check(peer, &theirs)?),
+            None => Ok(()),
+        }
     }
 
     /// Returns the acceptor for `port`, and the limiter that bounds the number of its pending handshakes and gives each
