@@ -60,6 +60,8 @@ pub(super) struct Shared {
     pub(super) missing_files: MissingFiles,
     /// Store time of the newest appended record.
     pub(super) newest_time: AtomicI64,
+    /// The store time in the newest dispatched record. On a slave, it comes from the master's clock.
+    pub(super) dispatched_time: AtomicI64,
 }
 
 impl Shared {
@@ -101,6 +103,7 @@ impl Shared {
             losses,
             missing_files: MissingFiles::default(),
             newest_time: AtomicI64::new(0),
+            dispatched_time: AtomicI64::new(0),
             options,
         })
     }

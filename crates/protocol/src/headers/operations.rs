@@ -176,6 +176,8 @@ pub mod runtime_key {
     pub const SLAVES_EXPECTED: &str = "slavesExpected";
     /// On a DLedger leader, the lag of each standby, as JSON (body/standby.rs). It is absent if there is none.
     pub const STANDBYS: &str = "standbys";
+    /// Only on a standby: the store time of its newest committed record.
+    pub const STANDBY_COPY_TIME: &str = "standbyCopyTimestamp";
     /// Whether a slave or follower has yet to catch up with its master, or to join the SyncStateSet.
     pub const IS_CATCHING_UP: &str = "catchingUp";
     /// In Controller mode, whether the Controllers' leader responds to the broker.

@@ -52,6 +52,7 @@ impl Store {
         }
         self.timers.on_arrivals(options, arrivals);
         log.set_dispatched(self.reput.dispatched());
+        self.shared.dispatched_time.store(self.reput.newest_time().0, Ordering::Relaxed);
         assert!(self.reput.dispatched() <= self.flush.confirmed(), "nothing is dispatched above confirmed");
         match result {
             Ok(()) => {}

@@ -174,6 +174,7 @@ impl Store {
         let RecoveredStore { end, dispatched, committed, newest_time, checkpoint, first_lost_position, .. } = recovered;
         let (unsynced_files, unsynced_index_files) = (recovered.unsynced_files, recovered.unsynced_index_files);
         shared.newest_time.store(newest_time.0, Ordering::Relaxed);
+        shared.dispatched_time.store(newest_time.0, Ordering::Relaxed);
         shared.deleted_topics.truncate(end);
         // The log up to `end` is inherited from an earlier leader, and may hold topic deletions (tombstones) that are
         // not dispatched yet.

@@ -110,6 +110,12 @@ impl View {
         self.shared.log.dispatched()
     }
 
+    /// Returns the store time in the newest dispatched record, or 0 if there is none.
+    #[must_use]
+    pub fn dispatched_time(&self) -> Millis {
+        Millis(self.shared.dispatched_time.load(Ordering::Relaxed))
+    }
+
     /// Returns the offset at which an empty slave starts to replicate: the start of the newest file, as in Java
     /// (`DefaultHAConnection.WriteSocketService`).
     #[must_use]

@@ -97,6 +97,9 @@ fn add_own_keys(ha: &HaState, context: &BrokerContext, status: &OwnStatus<'_>, t
     if !standbys.is_empty() {
         table.insert(runtime_key::STANDBYS, serde_json::json!(standbys));
     }
+    if context.config.is_standby() {
+        table.insert(runtime_key::STANDBY_COPY_TIME, context.view.dispatched_time());
+    }
     if let Some(reason) = ha.waits_for_operator(context) {
         table.insert(runtime_key::WAITS_FOR, reason);
     } else if context.is_slave() {

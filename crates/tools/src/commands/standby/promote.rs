@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use mqcontainer_admin::{AdminClient, Broker, Error as AdminError};
 use mqcontainer_config::advice::Advice;
-use mqcontainer_config::{parse_member_number, promoted_file};
+use mqcontainer_config::promoted_file;
 use mqcontainer_env::{Disk, SystemDisk};
 use mqcontainer_protocol::body::restart::{Activity, HostState, Readiness};
 use mqcontainer_protocol::headers::operations::runtime_key;
@@ -53,6 +53,9 @@ struct Container<'a> {
 /// Promotes the standby `site`, whose container is `local`.
 pub fn run(arguments: &Arguments, site: &Site<'_>, local: &LocalContainer) -> Result<Outcome, Error> {
     let host = site.host()?;
+    // A file is replaced within its directory, which a bare name does not have.
+    let path = std::path::absolute(site.path).map_err(file_error("resolve", site.path))?;
+    let site = &Site { path: &path, ..*site };
     let connection = arguments.connection.resolve(site.host_env)?.or_local(&local.cluster)?;
     run_connected(&connection, /* is_json */ false, async |admin, out| {
         out.set_target(format!("host {host}"));
@@ -78,6 +81,7 @@ async fn promote(
     let host = site.host()?;
     let former = site.read(site.path)?;
     let new_path = arguments.output.as_deref().unwrap_or(site.path);
+    let new_path = &*std::path::absolute(new_path).map_err(file_error("resolve", new_path))?;
     let promoted = site.promoted(&former, new_path, None)?;
     let roots =
         |config: &mqcontainer_config::Config| Vec::from_iter(config.brokers.iter().map(|it| it.store.root.clone()));
@@ -97,7 +101,7 @@ async fn promote(
         "promote the standby, and give up whatever only the main site has; if that site is merely cut off, it keeps \
          serving until you stop it",
     )?;
-    prepare_file(arguments, site, &former, &promoted)?;
+    prepare_file(arguments.output.is_some().then_some(new_path), site, &former, &promoted)?;
     container.stop_brokers(site, &state.unwrap_or_default()).await?;
     let repeat =
         |error: Error| Error::Failed(format!("{error}; fix the cause, and repeat {}", Advice::promote_standby()));
@@ -130,12 +134,12 @@ async fn describe_copy(
     let mut table = Table::new(&["BROKER", "NEWEST RECORD", "LAST CONTACT WITH THE MASTER"]);
     for broker in &site.config.brokers {
         let (name, replica) = (&broker.identity.name, Broker::from_address(&broker.client_endpoint()));
+        let checkpoint = Checkpoint::load(&SystemDisk, &broker.store.checkpoint()).ok();
+        let mut newest = checkpoint.and_then(|checkpoint| checkpoint.newest_store_time()).map(|time| time.0);
         let mut last_contact = None;
         if runs && let Ok(runtime) = container.admin.runtime_info(&replica).await {
-            let settings = container.admin.broker_config(&replica).await?;
-            let standbys = settings.get("raft.standbys").into_iter().flat_map(|list| list.split(';'));
-            let own = broker.dledger.as_ref().map(|group| group.me);
-            if standbys.map(parse_member_number).all(|member| member != own) {
+            newest = runtime.get(runtime_key::STANDBY_COPY_TIME);
+            if newest.is_none() {
                 return Err(Error::Failed(format!("{name} runs here, but not as a standby; check the file of -c")));
             }
             if runtime.commit_log_max_offset() == Some(0) {
@@ -146,9 +150,7 @@ async fn describe_copy(
             }
             last_contact = Some(container.admin.ha_status(&replica).await?.ha_client_runtime_info.last_read_timestamp);
         }
-        let checkpoint = Checkpoint::load(&SystemDisk, &broker.store.checkpoint()).ok();
-        let newest = checkpoint.and_then(|checkpoint| checkpoint.newest_store_time());
-        table.row(&[name, &age(newest.map(|time| time.0)), &age(last_contact)]);
+        table.row(&[name, &age(newest), &age(last_contact)]);
     }
     Ok(table)
 }
@@ -170,8 +172,8 @@ async fn check_main_site(site: &Site<'_>, admin: &AdminClient, out: &mut Output)
 }
 
 /// Writes what can be written in advance, so that a read-only file is noticed before any store changes.
-fn prepare_file(arguments: &Arguments, site: &Site<'_>, former: &str, promoted: &Promoted) -> Result<(), Error> {
-    if let Some(output) = &arguments.output {
+fn prepare_file(output: Option<&Path>, site: &Site<'_>, former: &str, promoted: &Promoted) -> Result<(), Error> {
+    if let Some(output) = output {
         if SystemDisk.exists(output) && site.read(output)? != promoted.text {
             return Err(Error::Failed(format!("{} exists; name a new file", output.display())));
         }
@@ -219,6 +221,9 @@ async fn serve(site: &Site<'_>, container: &Container<'_>, out: &mut Output) -> 
             None => "the container is restarting".to_owned(),
             Some(Some(Readiness::Failed(reason))) => return Err(Error::Failed(reason.clone())),
             Some(Some(Readiness::Waiting(reason))) => reason.clone(),
+            Some(_) if state.as_ref().is_some_and(|it| it.masters < it.servers.len()) => {
+                "a broker is not the master yet".to_owned()
+            }
             Some(_) => return out.line(format!("Host {host} is promoted, and serves. Direct the clients to it.")),
         };
         wait.pause(reason, out).await?;
