@@ -75,6 +75,7 @@ mod interop {
     pub mod server;
     pub mod spring;
     pub mod sql92;
+    pub mod standby;
     pub mod status_page;
     pub mod store_swap;
     pub mod timers;

@@ -112,7 +112,7 @@ fn every_crate_is_a_default_member() {
 }
 
 /// The first words of the program's commands, and the option with which it runs a file.
-const COMMAND_WORDS: [&str; 24] = [
+const COMMAND_WORDS: [&str; 25] = [
     "-c",
     "acl",
     "archive",
@@ -132,6 +132,7 @@ const COMMAND_WORDS: [&str; 24] = [
     "restore",
     "secure",
     "send",
+    "standby",
     "status",
     "top",
     "topic",

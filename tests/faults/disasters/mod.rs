@@ -2,6 +2,7 @@
 
 mod partial_restore;
 mod recipes;
+mod standby;
 mod start_checks;
 
 use std::time::{Duration, Instant};

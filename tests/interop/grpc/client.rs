@@ -31,6 +31,8 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use super::deployment::Deployment;
 use super::language::Language;
 use crate::run::KillOnDrop;
@@ -69,7 +71,7 @@ pub struct ClientProcess {
     input: Mutex<ChildStdin>,
     next_request_id: AtomicU32,
     pending: Arc<Mutex<HashMap<String, PendingRequest>>>,
-    _process: KillOnDrop,
+    process: KillOnDrop,
 }
 
 /// The fields of a command's `ok` line, and the messages reported under its number.
@@ -104,7 +106,7 @@ impl ClientProcess {
             input: Mutex::new(input),
             next_request_id: AtomicU32::new(0),
             pending,
-            _process: process,
+            process,
         }
     }
 
@@ -112,6 +114,11 @@ impl ClientProcess {
     pub fn with_defaults(mut self, args: &[(&'static str, &str)]) -> ClientProcess {
         self.defaults.extend(args.iter().map(|(key, value)| (*key, (*value).to_owned())));
         self
+    }
+
+    /// Sends a signal to the program, such as one that freezes it.
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.process.0), signal).unwrap();
     }
 
     fn execute(&self, verb: &str, args: &Arguments) -> Result<CommandResult, String> {

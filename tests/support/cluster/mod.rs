@@ -4,6 +4,7 @@ mod builder;
 mod config_file;
 mod host;
 mod installation;
+mod standby;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -179,7 +180,9 @@ impl Cluster {
 
     /// Returns the `namesrvAddr` for clients. Unless the file sets that key, every host must have a NameServer.
     pub fn namesrvs(&self) -> String {
-        let of_all_hosts = || Vec::from_iter(self.hosts.iter().map(Host::namesrv)).join(";");
+        // The file of a promoted standby no longer lists the former site.
+        let is_listed = |host: &&Host| host.file.get("hosts").is_none_or(|listed| listed.get(&host.name).is_some());
+        let of_all_hosts = || Vec::from_iter(self.hosts.iter().filter(is_listed).map(Host::namesrv)).join(";");
         self.operator_file.get_text("container.namesrvAddr").unwrap_or_else(of_all_hosts)
     }
 

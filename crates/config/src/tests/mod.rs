@@ -13,6 +13,7 @@ mod key_table;
 mod loading;
 mod name_servers;
 mod proxy;
+mod standby;
 mod tls;
 mod typed_forms;
 mod updates;

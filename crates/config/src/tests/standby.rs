@@ -1,0 +1,101 @@
+//! Tests of standby hosts, and of the file that their promotion derives.
+
+use std::path::Path;
+
+use super::{fake_host, load};
+use crate::{Config, DrillSite, promoted_file};
+
+const FILE: &str = "[hosts]
+a = { id = 0, address = '10.0.0.1' }
+b = { id = 1, address = '10.0.0.2' }
+s = { id = 9, address = '10.1.0.1', standby = true }
+[container]
+on.s.bindAddress = '10.1.0.1'
+[namesrv]
+hosts = ['a', 'b']
+[proxy]
+hosts = ['a', 'b', 's']
+remotingAccessAddr = 'main.example.com:8080'
+[defaults]
+hosts = ['a', 'b']
+storePathRootDir = '${env:DATA}/${host}/${brokerName}'
+enableDLegerCommitLog = true
+preferredLeaderId = 'n0'
+brokerPermission = 4
+on.a.fileReservedTime = '1h'
+[[broker]]
+brokerName = 'orders'
+listenPort = 10911
+limits.cpu_weight = 7
+";
+
+fn try_on(host: &str, text: &str) -> Result<Config, String> {
+    let host_env = fake_host(&[], &[("MQCONTAINER_HOST", host), ("DATA", "/data")]);
+    load(text, &host_env).map(|(config, _)| config).map_err(|errors| errors.to_string())
+}
+
+#[test]
+fn a_standby_has_a_learner_of_each_broker_and_no_server_for_clients() {
+    for host in ["a", "s"] {
+        let config = try_on(host, FILE).unwrap();
+        let (broker, is_standby) = (&config.brokers[0], host == "s");
+        let group = broker.dledger.as_ref().unwrap();
+        assert_eq!((Vec::from_iter(group.voters()), &group.learners), (vec![0, 1], &vec![9]));
+        assert_eq!([broker.is_standby(), config.is_standby_host()], [is_standby; 2]);
+        assert_eq!([config.namesrv.is_none(), config.proxy.is_none()], [is_standby; 2]);
+        assert_eq!(config.container.namesrv_addrs, ["10.0.0.1:9876", "10.0.0.2:9876"]);
+    }
+}
+
+#[test]
+fn adding_a_standby_needs_no_restart() {
+    let without = FILE.replace("s = { id = 9, address = '10.1.0.1', standby = true }", "").replace(", 's'", "");
+    let before = try_on("a", &without.replace("on.s.bindAddress = '10.1.0.1'", "")).unwrap();
+    let after = try_on("a", FILE).unwrap();
+    assert!(before.process_changes_to(&after).pending.is_empty());
+    let changes = before.brokers[0].changes_to(&after.brokers[0]);
+    assert!(changes.len() == 2 && changes.iter().all(|change| change.is_live), "{changes:?}");
+}
+
+#[test]
+fn other_modes_and_files_without_a_main_site_are_refused() {
+    for (from, to, expected) in [
+        ("enableDLegerCommitLog = true", "enableControllerMode = true", "orders is in Controller mode"),
+        ("enableDLegerCommitLog = true", "master = 'a'", "orders is in master-slave mode"),
+        ("['a', 'b', 's']", "['s']", "hosts names only standbys"),
+        ("' }", "', standby = true }", "all hosts are standbys"),
+        ("standby = true", "standby = 'soon'", "s.standby"),
+    ] {
+        let error = try_on("a", &FILE.replace(from, to)).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn the_promoted_file_keeps_the_settings_and_nothing_of_the_former_site() {
+    let text = promoted_file(FILE, "s", None).unwrap();
+    for gone in ["10.0.0.", "main.example.com", "n0", "standby", "brokerPermission", "fileReservedTime"] {
+        assert!(!text.contains(gone), "{gone}: {text}");
+    }
+    assert!(text.contains("${env:DATA}"), "{text}");
+    let config = try_on("s", &text).unwrap();
+    let broker = &config.brokers[0];
+    assert_eq!(Vec::from_iter(broker.dledger.as_ref().unwrap().voters()), [9]);
+    assert_eq!((&*broker.store.root, broker.limits.cpu_weight), (Path::new("/data/s/orders"), 7));
+    assert_eq!(config.container.namesrv_addrs, ["10.1.0.1:9876"]);
+    assert_eq!(config.container.bind.to_string(), "10.1.0.1");
+    assert!(config.namesrv.is_some() && config.proxy.is_some());
+    assert!(promoted_file(FILE, "a", None).is_err());
+}
+
+#[test]
+fn the_file_of_a_drill_has_no_address_directory_or_bucket_of_the_original() {
+    let file = format!("{FILE}on.s.storePathCommitLog = '/fast'\n[archive]\nurl = 's3://production/mq'\n");
+    let text = promoted_file(&file, "s", Some(DrillSite { address: "127.0.0.5", dir: Path::new("/drill") })).unwrap();
+    for gone in ["10.0.0.", "10.1.0.", "DATA", "/fast", "production"] {
+        assert!(!text.contains(gone), "{gone}: {text}");
+    }
+    let config = try_on("s", &text).unwrap();
+    assert_eq!(config.brokers[0].store.root, Path::new("/drill/store/orders"));
+    assert_eq!(config.container.namesrv_addrs, ["127.0.0.5:9876"]);
+}

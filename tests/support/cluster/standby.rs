@@ -1,0 +1,55 @@
+//! The steps of `docs/operations/standby.md` that several tests take.
+
+use std::fs;
+
+use super::Cluster;
+use crate::free_port;
+
+const FAILED: i32 = 2;
+
+impl Cluster {
+    /// Waits until `status` succeeds, and finds that the standby has everything.
+    #[track_caller]
+    pub fn await_complete_standby(&self) {
+        self.shell().json_when("status", |status| {
+            status["standbys"][0]["is_connected"] == true && status["standbys"][0]["lag_seconds"] == 0.0
+        });
+    }
+
+    /// Copies the file of a promoted host to the operator and to all other hosts.
+    pub fn share_file_of(&self, name: &str) {
+        let text = fs::read(self.host(name).file.path()).unwrap();
+        self.files().for_each(|file| fs::write(file.path(), &text).unwrap());
+    }
+
+    /// Makes a stopped host of the former site the standby, with the commands that `status` names.
+    #[track_caller]
+    pub fn rejoin_as_standby(&mut self, name: &str, id: usize, ip: &str, brokers: &[&str]) {
+        self.edit(&format!(
+            "hosts.{name} = {{ id = {id}, address = '{ip}', standby = true }}\nhttp.on.{name}.listen = '{ip}:{}'",
+            free_port()
+        ));
+        self.shell().run("reload --all --yes").expect(0, &format!("skipped the standby {name}"));
+        self.host_mut(name).start();
+        for broker in brokers {
+            let command = format!("broker resync {broker} --replica {}", self.host(name).broker(broker));
+            self.shell().json_when("status", |status| status["warnings"].to_string().contains(&command));
+            self.shell().ok(&format!("{command} --yes"));
+        }
+        self.await_complete_standby();
+    }
+
+    /// Makes a planned switch from the hosts of `main_site` to the standby `name`.
+    #[track_caller]
+    pub fn switch_to_standby(&mut self, name: &str, main_site: &[&str]) {
+        let shell = self.shell();
+        self.await_health(main_site.len());
+        shell.run("standby verify").expect(FAILED, "still accepts messages");
+        self.edit("defaults.brokerPermission = 4");
+        shell.ok("reload --all --yes");
+        assert!(shell.ok("standby verify --wait 180s").contains("is complete"));
+        main_site.iter().for_each(|host| self.host_mut(host).stop());
+        assert!(self.host(name).run("standby promote --yes").ok().contains("is promoted, and serves"));
+        self.share_file_of(name);
+    }
+}
