@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use mqcontainer_env::mailbox;
 use mqcontainer_env::{Env, Stream};
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::ha::Dialect;
 use mqcontainer_protocol::ids::{BrokerId, Moment};
 use mqcontainer_protocol::raft::Term;
@@ -145,7 +146,7 @@ impl<T> FollowerTask<T> {
                 }
                 step => unreachable!("a disconnected follower only connects or waits: {step:?}"),
             }
-            let leader = (self.leader_endpoint_of)(&self.leader_source.borrow_and_update());
+            let leader = self.published_leader();
             if !leader.is_known() || !follower.select_leader(leader.name(), leader.term, &state) {
                 tokio::select! {
                     changed = self.leader_source.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
@@ -197,7 +198,8 @@ impl<T> FollowerTask<T> {
     async fn connect(&mut self, follower: &mut Follower, leader: &LeaderEndpoint) -> Result<Link, DisconnectReason> {
         if let Some(local_link) = &leader.local_link {
             let hello = follower.on_connected(self.now(), &self.log_state.borrow());
-            let accepted = local_link.connect(hello).await?;
+            let generation = self.log_state.borrow().generation;
+            let accepted = local_link.connect(hello, generation).await?;
             follower.on_welcome(self.now(), &accepted.welcome, &self.log_state.borrow())?;
             return Ok(Link {
                 frames: FrameSource::Local(accepted.frames),
@@ -215,6 +217,7 @@ impl<T> FollowerTask<T> {
         if let Some((controller_mode, term)) =
             state.controller_mode.filter(|controller_mode| controller_mode.master_is_java).zip(leader.term)
         {
+            state.check_generation(Generation::FIRST)?;
             let handshake =
                 tokio::time::timeout(idle_timeout, auto_switch::handshake(stream, controller_mode, term)).await;
             let (welcome, frames, reports) = handshake.map_err(|_| LinkCloseReason::IdleTimeout { millis })??;
@@ -223,6 +226,7 @@ impl<T> FollowerTask<T> {
         }
         let is_learner = state.controller_mode.is_some_and(|controller_mode| controller_mode.is_learner);
         let hello = if is_learner { hello.encode_as_learner() } else { hello.encode() };
+        let hello = [state.generation.preamble(), hello].concat();
         let handshake = async {
             // Send the hello in a single write, because a Java master takes the last eight bytes of each read as the
             // slave's offset. The hello for a static master (no term) ends with the start offset for that reason.
@@ -264,9 +268,8 @@ impl<T> FollowerTask<T> {
                 Step::AwaitBroker => tokio::select! {
                     biased;
                     changed = self.log_state.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
-                    // Any change counts, even if the same leader is back already.
                     Ok(()) = self.leader_source.changed(), if leader.term.is_some() => {
-                        return Err(LinkCloseReason::LeaderChanged.into());
+                        follower.check_published_leader(self.published_leader() == *leader)?;
                     }
                 },
                 Step::Wait { until } => tokio::select! {
@@ -278,14 +281,16 @@ impl<T> FollowerTask<T> {
                     }
                     changed = self.leader_source.changed() => {
                         changed.map_err(|_| DisconnectReason::BrokerStopped)?;
-                        if (self.leader_endpoint_of)(&self.leader_source.borrow_and_update()) != *leader {
-                            return Err(LinkCloseReason::LeaderChanged.into());
-                        }
+                        follower.check_published_leader(self.published_leader() == *leader)?;
                     }
                     () = alarm.wait(now, until) => {}
                 },
             }
         }
+    }
+
+    fn published_leader(&mut self) -> LeaderEndpoint {
+        (self.leader_endpoint_of)(&self.leader_source.borrow_and_update())
     }
 
     async fn notify_broker(&self, follower: &mut Follower) -> Result<(), DisconnectReason> {
