@@ -81,7 +81,7 @@ fn slow_stock_clients_move_to_the_standby_and_back() -> TestResult<()> {
         assert_eq!(&received[0]["body"], "unconsumed");
 
         set_link(&network, LONG_DISTANCE);
-        cluster.rejoin_as_standby("a", 0, &old_ip, &["a"]);
+        cluster.rejoin_as_standby("a", 0, &old_ip);
         cluster.switch_to_standby("a", &["d"]);
         await_bodies(&consumer, send(&producer, "back", 5));
         let stored = BTreeSet::from_iter(cluster.shell().ok("read orders").lines().map(str::to_owned));

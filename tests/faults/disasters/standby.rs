@@ -187,6 +187,7 @@ fn a_secured_standby_has_the_users_and_takes_a_new_file_elsewhere() {
 fn the_promoted_site_grows_and_the_old_site_takes_over_again_without_loss() {
     let mut cluster = start_with_standby();
     let shell = cluster.shell();
+    let former_file = fs::read(cluster.host("b").file.path()).unwrap();
     send(&shell, &["first"]);
     cluster.await_complete_standby();
     cluster.host_mut("s").stop();
@@ -197,6 +198,13 @@ fn the_promoted_site_grows_and_the_old_site_takes_over_again_without_loss() {
     cluster.share_file_of("s");
     cluster.await_health(1);
     send(&shell, &["second"]);
+    // The old site returns with its former file.
+    let old_host = cluster.host_mut("b");
+    fs::write(old_host.file.path(), former_file).unwrap();
+    old_host.start();
+    until("the old host stays out", || old_host.log().contains("stays out"));
+    old_host.kill();
+    cluster.share_file_of("s");
 
     for (name, id) in [("t", 9), ("u", 10)] {
         cluster.add_host(name, id);
@@ -208,7 +216,7 @@ fn the_promoted_site_grows_and_the_old_site_takes_over_again_without_loss() {
     ["t", "u"].into_iter().for_each(|name| cluster.host_mut(name).start());
     cluster.await_health(3);
 
-    cluster.rejoin_as_standby("a", 0, "127.0.0.1", &["a"]);
+    cluster.rejoin_as_standby("a", 0, "127.0.0.1");
     send(&shell, &["third"]);
     cluster.switch_to_standby("a", &["s", "t", "u"]);
     cluster.await_health(1);

@@ -1,9 +1,11 @@
 //! The steps of `docs/operations/standby.md` that several tests take.
 
 use std::fs;
+use std::time::{Duration, Instant};
 
 use super::Cluster;
-use crate::free_port;
+use crate::shell::Exited;
+use crate::{DEADLINE, free_port};
 
 const FAILED: i32 = 2;
 
@@ -22,20 +24,26 @@ impl Cluster {
         self.files().for_each(|file| fs::write(file.path(), &text).unwrap());
     }
 
-    /// Makes a stopped host of the former site the standby, with the commands that `status` names.
+    /// Makes a stopped host of the former site the standby, with the command that `status` names for its one broker.
     #[track_caller]
-    pub fn rejoin_as_standby(&mut self, name: &str, id: usize, ip: &str, brokers: &[&str]) {
+    pub fn rejoin_as_standby(&mut self, name: &str, id: usize, ip: &str) {
         self.edit(&format!(
             "hosts.{name} = {{ id = {id}, address = '{ip}', standby = true }}\nhttp.on.{name}.listen = '{ip}:{}'",
             free_port()
         ));
         self.shell().run("reload --all --yes").expect(0, &format!("skipped the standby {name}"));
         self.host_mut(name).start();
-        for broker in brokers {
-            let command = format!("broker resync {broker} --replica {}", self.host(name).broker(broker));
-            self.shell().json_when("status", |status| status["warnings"].to_string().contains(&command));
-            self.shell().ok(&format!("{command} --yes"));
-        }
+        let started = Instant::now();
+        let status = loop {
+            let status = self.shell().run("status");
+            if status.stdout.contains("stay out with their data") {
+                break status;
+            }
+            assert!(started.elapsed() < DEADLINE, "status names no command: {status:#?}");
+            std::thread::sleep(Duration::from_millis(100));
+        };
+        Exited::run(&mut status.advice("broker resync", |words| words.replacen(" --keep", " --yes --keep", 1)), b"")
+            .ok();
         self.await_complete_standby();
     }
 

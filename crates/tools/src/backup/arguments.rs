@@ -78,11 +78,14 @@ pub struct RestoreArguments {
     /// Print JSON instead of text
     #[arg(long)]
     pub(super) json: bool,
+    /// Whether the caller promotes a standby, and has its own advice about consumers.
+    #[arg(skip)]
+    pub(super) is_promotion: bool,
 }
 
 impl RestoreArguments {
     /// Returns a confirmed `restore --new-group` of all brokers, from a backup or else in place.
-    pub(crate) fn confirmed_new_group(backup: Option<PathBuf>) -> RestoreArguments {
+    pub(crate) fn of_promotion(backup: Option<PathBuf>) -> RestoreArguments {
         RestoreArguments {
             in_place: backup.is_none(),
             dir: backup,
@@ -92,6 +95,7 @@ impl RestoreArguments {
             dry_run: false,
             yes: true,
             json: false,
+            is_promotion: true,
         }
     }
 }

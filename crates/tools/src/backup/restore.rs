@@ -168,7 +168,9 @@ fn restore_from_backup(
     for (target, saved) in targets.iter().zip(&sources) {
         warn_about_bucket(target.broker, saved.summary.bucket.as_deref(), out);
     }
-    warn_about_consumers(Millis(manifest.started_at), out);
+    if !arguments.is_promotion {
+        warn_about_consumers(Millis(manifest.started_at), out);
+    }
     if !arguments.dry_run {
         confirm_replacement(targets, &manifest, arguments, disk, out)?;
     }
@@ -301,7 +303,9 @@ fn restore_in_place(
             target.lock()?;
         }
     }
-    warn_about_consumers(context.now, out);
+    if !arguments.is_promotion {
+        warn_about_consumers(context.now, out);
+    }
     if !arguments.dry_run {
         let new_group = if arguments.new_group { ", as a new group" } else { "" };
         let descriptions: Vec<&str> = changes.iter().map(|change| change.description.as_str()).collect();

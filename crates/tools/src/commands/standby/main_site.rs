@@ -9,6 +9,7 @@ use mqcontainer_protocol::headers::operations::runtime_key;
 /// What a replica on another host has answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
+    /// It does not respond, or keeps its store closed.
     Silent,
     /// It runs, and is not the master.
     Follower,
@@ -41,6 +42,8 @@ async fn role(admin: &AdminClient, address: &str) -> Answer {
     match json.and_then(|json| serde_json::from_str::<Condition>(&json).ok()) {
         Some(condition) if condition.participation == Participation::Master => Answer::Master,
         Some(_) => Answer::Follower,
+        // Only a replica that stays out because of its generation reports a wait and no condition.
+        None if runtime.get::<String>(runtime_key::WAITS_FOR).is_some() => Answer::Silent,
         None => Answer::Unknown,
     }
 }

@@ -108,13 +108,14 @@ impl Site<'_> {
             disk: Arc::new(SystemDisk),
             host_env: self.host_env,
             brokers: &config.brokers,
+            is_cluster_file: true,
             other_hosts: Vec::new(),
             bucket: config.archive.bucket.as_ref(),
             controller_file: None,
             local_cluster: LocalCluster::default(),
             now: now(),
         };
-        let outcome = backup::run_restore(&RestoreArguments::confirmed_new_group(backup), &context)?;
+        let outcome = backup::run_restore(&RestoreArguments::of_promotion(backup), &context)?;
         // The broker fills this file at its start, and then holds back the consumers that were ahead of the copy.
         for broker in &config.brokers {
             let path = broker.store.config_dir().join(PROMOTED_OFFSETS);

@@ -108,6 +108,10 @@ async fn promote(
     if site.found_group(&promoted.config, None).map_err(repeat)? != Outcome::Complete {
         out.warn_incomplete("the restore has reported a problem above");
     }
+    out.note(format_args!(
+        "note: broadcasting consumers, and groups without an offset in the copy, can skip new messages; rewind \
+         them as docs/operations/standby.md says"
+    ));
     if arguments.output.is_some() {
         let start = Advice::run_host(new_path.display(), host);
         return out
@@ -138,17 +142,21 @@ async fn describe_copy(
         let mut newest = checkpoint.and_then(|checkpoint| checkpoint.newest_store_time()).map(|time| time.0);
         let mut last_contact = None;
         if runs && let Ok(runtime) = container.admin.runtime_info(&replica).await {
-            newest = runtime.get(runtime_key::STANDBY_COPY_TIME);
-            if newest.is_none() {
-                return Err(Error::Failed(format!("{name} runs here, but not as a standby; check the file of -c")));
-            }
-            if runtime.commit_log_max_offset() == Some(0) {
-                return Err(Error::Failed(format!("the standby has not copied anything of {name} yet")));
-            }
             if let Some(reason) = runtime.get::<String>(runtime_key::WAITS_FOR) {
                 out.note(format_args!("warning: {name} {reason}"));
             }
-            last_contact = Some(container.admin.ha_status(&replica).await?.ha_client_runtime_info.last_read_timestamp);
+            // A replica that stays out, as after an interrupted promotion, reports nothing else.
+            if let Some(log_end) = runtime.commit_log_max_offset() {
+                newest = runtime.get(runtime_key::STANDBY_COPY_TIME);
+                if newest.is_none() {
+                    return Err(Error::Failed(format!("{name} runs here, but not as a standby; check the file of -c")));
+                }
+                if log_end == 0 {
+                    return Err(Error::Failed(format!("the standby has not copied anything of {name} yet")));
+                }
+                let link = container.admin.ha_status(&replica).await?.ha_client_runtime_info;
+                last_contact = Some(link.last_read_timestamp);
+            }
         }
         table.row(&[name, &age(newest), &age(last_contact)]);
     }
