@@ -5,6 +5,15 @@ use mqcontainer_protocol::body::resync::{LogStanding, Standing};
 use super::{LogSurvey, Plan};
 use crate::Error;
 
+/// What keeps the generation that an operator has chosen from serving.
+#[derive(Debug)]
+pub(super) struct ChosenGeneration {
+    /// The addresses of its replicas that stay out.
+    pub(super) excluded: Vec<String>,
+    /// Whether a NameServer may remember another generation, and refuse this one.
+    pub(super) may_be_refused: bool,
+}
+
 impl LogSurvey {
     /// Returns whether another generation runs, or still keeps the subject from serving.
     pub(super) fn has_other_generation(&self) -> bool {
@@ -33,7 +42,10 @@ impl LogSurvey {
         }
         resynced.iter().try_for_each(|replica| check_may_join(replica, kept))?;
         let excluded = same.iter().chain([kept]).filter(|replica| replica.place.is_out);
-        let chosen_generation = Some(excluded.map(|replica| replica.address.clone()).collect());
+        let excluded = excluded.map(|replica| replica.address.clone()).collect();
+        let is_going_back = resynced.iter().any(|replica| replica.generation > kept.generation);
+        let may_be_refused = is_going_back || kept.place.is_out || self.is_refused;
+        let chosen_generation = Some(ChosenGeneration { excluded, may_be_refused });
         Ok(Plan { kept: kept.clone(), resynced, replaces_group_log: true, only_if_unused: false, chosen_generation })
     }
 }
@@ -100,7 +112,7 @@ mod tests {
         assert!(survey(old("a"), &[old("b"), survivor("c")]).keep_subject().is_err());
         let plan = survey(old("a"), &[old("b"), survivor("abc")]).keep_subject().unwrap();
         assert_eq!(resynced(&plan), "c");
-        assert_eq!(plan.chosen_generation.unwrap(), ["b", "a"]);
+        assert_eq!(plan.chosen_generation.unwrap().excluded, ["b", "a"]);
         assert_eq!(resynced(&survey(old("a"), &[]).keep_subject().unwrap()), "", "the survivor is gone");
     }
 

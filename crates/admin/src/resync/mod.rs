@@ -16,6 +16,7 @@ use mqcontainer_protocol::headers::namesrv::BrokerNameRequest;
 use mqcontainer_protocol::json;
 use serde::Serialize;
 
+use self::generations::ChosenGeneration;
 pub use self::plan::{LogSurvey, Plan};
 use super::client::{command, concurrently, decode_body};
 use super::error::none_if_rejected_with;
@@ -105,11 +106,13 @@ impl Resync<'_> {
         controller.forget(&plan.kept.cluster_name, self.name, &former_ids, /* includes_living */ true).await
     }
 
-    /// Ends what keeps the chosen generation from serving. `excluded` are its replicas that stay out.
-    async fn reinstate(&self, excluded: &[String]) -> Result<(), Error> {
-        // This affects only the NameServers at which no replica is registered.
-        // One that is down refuses the generation later, and a repetition of the command then reaches it.
-        drop(self.coordinators.forget_missing_broker(self.name).await);
+    /// Ends what keeps the chosen generation from serving.
+    async fn reinstate(&self, ChosenGeneration { excluded, may_be_refused }: &ChosenGeneration) -> Result<(), Error> {
+        if *may_be_refused {
+            // This affects only the NameServers at which no replica is registered. One that is down refuses the
+            // generation later, and a repetition of the command then reaches it.
+            drop(self.coordinators.forget_missing_broker(self.name).await);
+        }
         let request = StandingRequest { broker_name: self.name.to_owned(), unlisted_replica: None, is_chosen: true };
         let calls = Vec::from_iter(excluded.iter().map(|address| self.call(address, own::GET_LOG_STANDING, &request)));
         concurrently(calls).await.into_iter().try_for_each(|result| result.map(drop))

@@ -2,7 +2,7 @@
 
 use mqcontainer_protocol::body::resync::{LogStanding, Standing};
 
-use super::generations::check_may_join;
+use super::generations::{ChosenGeneration, check_may_join};
 use crate::Error;
 
 /// What the replicas of a broker name say about their logs.
@@ -28,8 +28,8 @@ pub struct Plan {
     /// Whether the log that the group uses now is given up.
     pub replaces_group_log: bool,
     pub(super) only_if_unused: bool,
-    /// Set for a choice between generations: the addresses of the kept generation's replicas that stay out.
-    pub(super) chosen_generation: Option<Vec<String>>,
+    /// Set for a choice between generations.
+    pub(super) chosen_generation: Option<ChosenGeneration>,
 }
 
 impl LogSurvey {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use mqcontainer_env::mailbox::{Sender, TrySendError, oneshot};
 use mqcontainer_env::{CpuUsage, IoUsage, Panicked, Tasks};
-use mqcontainer_protocol::generation::{Generation, ReplicaReport};
+use mqcontainer_protocol::generation::ReplicaReport;
 use mqcontainer_protocol::headers::founding::FoundingFields;
 use mqcontainer_protocol::ids::BrokerIdentity;
 use mqcontainer_protocol::raft::{Content, MemberId};
@@ -42,7 +42,6 @@ const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct Handle {
     identity: Arc<BrokerIdentity>,
-    generation: Generation,
     mailbox: Sender<MailboxRequest>,
     control: Sender<Control>,
     rejected_requests: Arc<AtomicU64>,
@@ -154,7 +153,6 @@ impl Handle {
     ) -> Handle {
         Handle {
             identity: Arc::new(identity),
-            generation: resources.peers.generation,
             mailbox: senders.mailbox,
             control: senders.control,
             rejected_requests: Arc::default(),
@@ -287,7 +285,7 @@ impl Handle {
 
     /// Passes a request to the service for users and policies, or else to the actor.
     fn route(&self, mut request: Request) {
-        let generation = self.generation;
+        let generation = self.users.store_generation;
         if !generation.is_first() && is_replicated(request.command.code) {
             request.reply.filter_response(move |mut response| {
                 generation.encode(&mut response.ext);

@@ -52,7 +52,8 @@ pub(crate) struct UserService {
     env: Env,
     /// The broker's label in task names and log lines.
     broker_label: Arc<str>,
-    generation: Generation,
+    /// The generation of the broker's store, to which replication is limited.
+    pub(super) store_generation: Generation,
     /// A client without credentials. Each request is signed explicitly, or forwarded with its original signature.
     client: Client,
     storage: Storage,
@@ -112,7 +113,7 @@ impl UserService {
             context,
             env: env.clone(),
             broker_label: Arc::clone(&resources.broker_label),
-            generation: resources.peers.generation,
+            store_generation: resources.peers.generation,
             client: resources.peers.client.with_credentials(None),
             storage,
             actor,

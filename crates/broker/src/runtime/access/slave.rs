@@ -175,7 +175,7 @@ impl UserService {
         timeout: Duration,
     ) -> Result<Command, Failure> {
         let code = command.code;
-        stamp_request(self.generation, &mut command);
+        stamp_request(self.store_generation, &mut command);
         credentials.sign(&mut command);
         let response = self.client.call(master, command, timeout).await.map_err(|error| {
             // Reset the client's reconnect backoff, which would otherwise grow to several seconds and delay the retry.
@@ -184,7 +184,7 @@ impl UserService {
             }
             Failure::Unavailable(error.to_string())
         })?;
-        let response = check_response(self.generation, code, response);
+        let response = check_response(self.store_generation, code, response);
         let reason = || format!("code {}: {}", response.code, response.remark.as_deref().unwrap_or_default());
         match response.code {
             response::SUCCESS => Ok(response),
