@@ -1,5 +1,6 @@
 //! What a start must notice, and whether the advice after a loss works.
 
+mod generations;
 mod partial_restore;
 mod recipes;
 mod start_checks;

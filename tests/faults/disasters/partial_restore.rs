@@ -57,12 +57,7 @@ fn check_report(cluster: &mut Cluster) {
 #[test]
 fn an_undone_restore_of_a_dledger_group_is_reported_until_it_is_repeated() {
     let mut cluster = backed_up(Mode::Dledger);
-    restore_without_host_c(&mut cluster, "--yes --new-group");
-    // The restored members could elect one of themselves, unless one of them first learns from c that it lacks data.
-    for host in ["c", "a"] {
-        cluster.host_mut(host).start();
-    }
-    until("a and c wait for b", || cluster.host("c").log().contains("one of its members may lack committed data"));
+    restore_without_host_c(&mut cluster, "--yes");
     check_report(&mut cluster);
 
     restore(&mut cluster, &["a", "b", "c"], "--yes --new-group");
@@ -81,7 +76,7 @@ fn the_advice_for_a_member_that_a_new_group_has_left_out_completes_the_restore()
     }
     let master = cluster.hosts[cluster.master()].broker("a");
     cluster.start();
-    await_advice(&cluster, "the restore of a as a new group left out a on host c");
+    await_advice(&cluster, &format!("{} (generation 1) stay out with their data", cluster.host("c").broker("a")));
     let command = format!("broker resync a --keep {master}");
     await_advice(&cluster, &command);
     cluster.shell().ok(&format!("{command} --yes"));

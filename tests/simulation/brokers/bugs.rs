@@ -16,6 +16,8 @@ pub enum Bug {
     ReadyAtOnce,
     /// A follower trusts equal epochs, and does not compare the records of the two logs.
     SkipHistoryComparison,
+    /// A member opens its store without asking the others, and Raft messages reach the members of any generation.
+    IgnoreGenerations,
     /// A broker ignores that its link has found a log with another history.
     IgnoreUnrelatedLog,
     /// A start rewrites the newest commit log file in place, so a crash at that moment loses it.

@@ -9,6 +9,7 @@ mod controlled;
 mod damage;
 mod dledger;
 mod full_disk;
+mod generations;
 mod interrupted_start;
 mod invariants;
 mod lite;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::broker::link_options;
 use mqcontainer::config::Broker;
+use mqcontainer::protocol::generation::Generation;
 use mqcontainer::protocol::ha::{Dialect, Hello, Report, SAMPLE_MARKER, TransferHeader, Welcome};
 use mqcontainer::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use mqcontainer::protocol::raft::Term;
@@ -58,7 +59,7 @@ struct Downlink {
 }
 
 enum Message {
-    Hello(Hello, FollowerIdentity),
+    Hello(Hello, FollowerIdentity, Generation),
     Welcome(Welcome, ProcessRef),
     Frame(Frame),
     Report(Report),
@@ -147,7 +148,10 @@ impl<M: Mode> Cluster<M> {
         let now = self.clock(member).steady;
         let RunningBroker { links, log, .. } = self.running_broker(member);
         let outcome = match (message, links.uplink.as_mut().filter(|uplink| uplink.channel == back)) {
-            (Message::Hello(hello, replica), _) => return self.on_hello(back, hello, replica),
+            (Message::Hello(.., generation), _) if log.check_generation(generation).is_err() => {
+                return self.send_on_link(back, Message::End);
+            }
+            (Message::Hello(hello, replica, _), _) => return self.on_hello(back, hello, replica),
             (Message::Report(report), _) if links.downlinks.contains_key(&id) => {
                 self.on_report(member, id, report);
                 Ok(())
@@ -281,11 +285,11 @@ impl<M: Mode> Cluster<M> {
             return true;
         };
         links.uplink = Some(Uplink { channel, is_closed: false });
-        let hello = links.follower.on_connected(now, log);
+        let (hello, generation) = (links.follower.on_connected(now, log), log.generation);
         let is_learner = log.controller_mode.is_some_and(|mode| mode.is_learner);
         let identity = if is_learner { FollowerIdentity::Learner } else { FollowerIdentity::Broker };
         self.coverage.record("links opened");
-        self.send_on_link(channel, Message::Hello(hello, identity(hello.broker)));
+        self.send_on_link(channel, Message::Hello(hello, identity(hello.broker), generation));
         true
     }
 
