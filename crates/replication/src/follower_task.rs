@@ -236,7 +236,7 @@ impl<T> FollowerTask<T> {
         let handshake = tokio::time::timeout(idle_timeout, handshake).await;
         match handshake.map_err(|_| LinkCloseReason::IdleTimeout { millis })?? {
             HandshakeResponse::Native(welcome) => {
-                self.security.check_cluster_id(stream.remote(), &welcome).map_err(LinkError::from)?;
+                self.security.check_cluster_id(address, stream.remote(), &welcome).map_err(LinkError::from)?;
                 follower.on_welcome(self.now(), &welcome, &self.log_state.borrow())?;
                 Ok(Link::over_tcp(stream, Dialect::Ours, BytesMut::new()))
             }

@@ -11,12 +11,12 @@ use std::time::Duration;
 use mqcontainer_env::mailbox::Sender;
 use mqcontainer_env::{AcceptedConnection, HandshakeLimiter, ListeningSocket, Stream, TaskKind, Tasks};
 use mqcontainer_protocol::raft::{GREETING, GREETING_BYTES, Greeting};
+use mqcontainer_replication::link::cluster_id;
 use mqcontainer_replication::link::security::{LinkKind, LinkSecurity};
 use tokio::io::AsyncReadExt;
 
 use super::HandoffSender;
 use super::actor::Event;
-use super::cluster_id;
 use super::stream::RemoteGreeting;
 
 /// Time limit for a new connection to send its first bytes. It must exceed 5 s, because a Java slave waits that long

@@ -33,7 +33,6 @@
 //! seconds is closed. This module is independent of Raft's terms, votes and logs.
 
 mod actor;
-mod cluster_id;
 mod listener;
 mod plan;
 mod stream;

@@ -14,12 +14,12 @@ use mqcontainer_env::{ReadHalf, Stream, WriteHalf};
 use mqcontainer_protocol::raft::{
     ENVELOPES_MAX, EnvelopeError, Frame, GREETING_BYTES, Greeting, Parcel, Roster, encode_frame, frame_length,
 };
+use mqcontainer_replication::link::cluster_id;
 use mqcontainer_replication::link::security::{LinkKind, LinkSecurity};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 
 use super::actor::Event;
-use super::cluster_id;
 use super::plan::{ContainerId, DialError, StreamId};
 
 /// Timeout for each step of dialing another container: connecting, securing the link and exchanging greetings.

@@ -13,6 +13,7 @@
 
 pub mod auto_switch;
 pub mod challenge;
+pub mod cluster_id;
 pub mod fallback;
 pub mod local;
 pub mod security;

@@ -17,8 +17,8 @@ use mqcontainer_auth::Credentials;
 use mqcontainer_auth::audit::{AuditRecord, AuditVerdict};
 use mqcontainer_config::{PortAccess, Security};
 use mqcontainer_env::{
-    Acceptor, ClusterId, ConnectionLimit, Env, HandshakeLimiter, ListeningSocket, Stream, TlsClient, TlsMode,
-    TlsServer, WhenFull,
+    Acceptor, ClusterId, ConnectionLimit, Env, HandshakeLimiter, ListeningSocket, OtherCluster, Stream, TlsClient,
+    TlsMode, TlsServer, WhenFull,
 };
 use mqcontainer_protocol::ha::Welcome;
 use mqcontainer_protocol::host_port::HostPort;
@@ -26,13 +26,15 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::challenge::{self, CHALLENGE_START_BYTE, denied};
+use super::cluster_id;
 
 /// Maximum number of connections per port that have not completed their handshakes. At the limit, a new connection
 /// evicts an older one.
 const PENDING_HANDSHAKES_MAX: usize = 64;
 
-/// Maximum number of remembered peers that require credentials. At the limit, all are forgotten and learned again.
-const PROTECTED_PEERS_MAX: usize = 4_096;
+/// Maximum number of remembered peers that require credentials, and of those of other clusters. At the limit, all are
+/// forgotten and learned again.
+const REMEMBERED_PEERS_MAX: usize = 4_096;
 
 /// Minimum time between two warnings about refused links. Peers retry several times a second.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -72,6 +74,8 @@ struct Shared {
     tls_client: Option<TlsClient>,
     /// The addresses that have asked for credentials or completed a challenge.
     protected_peers: Mutex<BTreeSet<String>>,
+    /// The addresses whose last link has shown another cluster id.
+    foreign_peers: Mutex<BTreeSet<String>>,
     next_warning_at: Mutex<Duration>,
     audit: OnceLock<AuditSink>,
     cluster_id: OnceLock<Arc<ClusterId>>,
@@ -101,6 +105,7 @@ impl LinkSecurity {
             tls_server,
             tls_client,
             protected_peers: Mutex::default(),
+            foreign_peers: Mutex::default(),
             next_warning_at: Mutex::default(),
             audit: OnceLock::new(),
             cluster_id: OnceLock::new(),
@@ -138,12 +143,10 @@ impl LinkSecurity {
         welcome
     }
 
-    /// Fails if the `welcome` of the leader at `peer` has another cluster id. The follower must not have acted on it yet.
-    pub(crate) fn check_cluster_id(&self, peer: SocketAddr, welcome: &Welcome) -> io::Result<()> {
-        match self.cluster_id().zip(welcome.cluster_id()) {
-            Some((id, theirs)) => Ok(id.check(peer, &theirs)?),
-            None => Ok(()),
-        }
+    /// Fails if the `welcome` of the leader at `address` has another cluster id. The follower must not have acted on it yet.
+    pub(crate) fn check_cluster_id(&self, address: &str, peer: SocketAddr, welcome: &Welcome) -> io::Result<()> {
+        let Some((id, theirs)) = self.cluster_id().zip(welcome.cluster_id()) else { return Ok(()) };
+        Ok(id.check(peer, &theirs).inspect_err(|_| remember(&self.0.foreign_peers, address))?)
     }
 
     /// Returns the acceptor for `port`, and the limiter that bounds the number of its pending handshakes and gives each
@@ -164,6 +167,7 @@ impl LinkSecurity {
         if let Some((mode, server)) = &self.0.tls_server {
             stream = server.negotiate(*mode, stream).await?;
         }
+        cluster_id::compare_if_offered(&mut stream, self.cluster_id()).await?;
         let starts_challenge = stream.first_byte().await? == CHALLENGE_START_BYTE;
         if starts_challenge {
             let binding = stream.channel_binding()?;
@@ -204,6 +208,15 @@ impl LinkSecurity {
         if let Some(tls) = &self.0.tls_client {
             stream = tls.connect(HostPort::split(address).host(), stream).await?;
         }
+        // As below, the address is remembered only for one attempt, because its server may have been replaced.
+        let was_foreign = self.0.foreign_peers.lock().remove(address);
+        if let Some(id) = self.cluster_id().filter(|_| was_foreign) {
+            cluster_id::offer(&mut stream, id).await.inspect_err(|error| {
+                if error.get_ref().is_some_and(|cause| cause.is::<OtherCluster>()) {
+                    remember(&self.0.foreign_peers, address);
+                }
+            })?;
+        }
         // Remove the address from `protected_peers` now and add it again only after a successful challenge, because the
         // server there may have been replaced by one that does not support the challenge.
         let peer_requires_credentials = self.0.protected_peers.lock().remove(address);
@@ -212,7 +225,7 @@ impl LinkSecurity {
         {
             let binding = stream.channel_binding()?;
             challenge::run_as_dialer(&mut stream, binding, credentials, &*self.0.env.entropy).await?;
-            self.remember_protected_peer(address);
+            remember(&self.0.protected_peers, address);
         }
         Ok(stream)
     }
@@ -231,7 +244,7 @@ impl LinkSecurity {
         if self.0.security.credentials.is_none() {
             return Err(denied("the peer requires credentials; set access_key and secret_key in [security]"));
         }
-        self.remember_protected_peer(address);
+        remember(&self.0.protected_peers, address);
         Err(io::Error::other("the peer requires credentials, which the next attempt presents"))
     }
 
@@ -270,12 +283,12 @@ impl LinkSecurity {
             LinkKind::Raft => is_protected(raft),
         }
     }
+}
 
-    fn remember_protected_peer(&self, address: &str) {
-        let mut peers = self.0.protected_peers.lock();
-        if peers.len() >= PROTECTED_PEERS_MAX {
-            peers.clear();
-        }
-        peers.insert(address.to_owned());
+fn remember(peers: &Mutex<BTreeSet<String>>, address: &str) {
+    let mut peers = peers.lock();
+    if peers.len() >= REMEMBERED_PEERS_MAX {
+        peers.clear();
     }
+    peers.insert(address.to_owned());
 }
