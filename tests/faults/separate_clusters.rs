@@ -54,13 +54,6 @@ async fn a_host_of_another_cluster_stays_out(mode: Mode) -> TestResult<()> {
     await_refusal(&cluster.hosts[stranger]).await;
     await_refusal(&cluster.hosts[master]).await;
 
-    if mode == Mode::MasterSlave {
-        // The slave has refused the master's handshake.
-        let ha_address = format!("{ip}:{}", port.parse::<u16>()? + 1);
-        let is_refusal = |line: &str| line.contains(&ha_address) && line.contains("has cluster.id");
-        until("the link is refused", || async { cluster.hosts[stranger].log().lines().any(is_refusal) }).await;
-    }
-
     until("a send is acknowledged", || async { client.send(&master_address, "orders", "only for prod").await.is_ok() })
         .await;
     await_further_refusals(&cluster.hosts[stranger]).await?;

@@ -61,3 +61,70 @@ pub async fn compare(stream: &mut Stream, id: &ClusterId) -> io::Result<()> {
     stream.read_exact(&mut theirs).await?;
     Ok(id.check(stream.remote(), &theirs)?)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use mqcontainer_env::testing::HostDisk;
+    use mqcontainer_env::{Env, IoPool, SystemClock, SystemEntropy, Tasks, listen};
+    use mqcontainer_protocol::ha::{Epoch, Welcome};
+    use mqcontainer_protocol::ids::PhysicalOffset;
+
+    use super::*;
+    use crate::link::security::{LinkKind, LinkSecurity};
+
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
+
+    fn security(id: Option<&str>) -> LinkSecurity {
+        let env = Env {
+            clock: Arc::new(SystemClock::new()),
+            disk: Arc::new(HostDisk),
+            entropy: Arc::new(SystemEntropy),
+            memory: Arc::default(),
+            pool: IoPool::start(1, 1).unwrap(),
+            tasks: Tasks::new(),
+        };
+        let security = LinkSecurity::unsecured(&env);
+        if let Some(id) = id {
+            security.set_cluster_id(&ClusterId::new(id, &env.clock));
+        }
+        security
+    }
+
+    fn welcome_of(leader: &LinkSecurity) -> Welcome {
+        let epochs = vec![Epoch { number: 1, start: PhysicalOffset(0) }];
+        leader.with_cluster_id(Welcome { end: PhysicalOffset(0), epochs, reign: None })
+    }
+
+    #[tokio::test]
+    async fn a_follower_accepts_a_leader_unless_both_have_different_ids() {
+        for (ours, theirs) in [(Some("prod"), Some("prod")), (Some("prod"), None), (None, Some("prod"))] {
+            let welcome = welcome_of(&security(theirs));
+            security(ours).check_cluster_id("leader:1", ([127, 0, 0, 1], 1).into(), &welcome).unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn after_a_welcome_of_another_cluster_links_end_before_their_hello() {
+        let (follower, leader) = (security(Some("prod")), security(Some("staging")));
+        let port = listen(([127, 0, 0, 1], 0).into(), 16).unwrap();
+        let peer = port.local_addr().unwrap();
+        let address = peer.to_string();
+        let (mut acceptor, _handshakes) = LinkSecurity::listen(port, &"leader".into(), TIMEOUT);
+        follower.check_cluster_id(&address, peer, &welcome_of(&leader)).unwrap_err();
+
+        let repaired = security(Some("prod"));
+        for (leader, is_admitted) in [(&leader, false), (&leader, false), (&repaired, true)] {
+            let dialing = async {
+                let stream = Stream::connect(peer).await?;
+                let mut stream = follower.secure_outgoing(LinkKind::Replication, &address, stream).await?;
+                stream.write_all(&[0]).await
+            };
+            let accepting = async { leader.accept(acceptor.next().await.unwrap().stream).await };
+            let (dialed, accepted) = tokio::join!(dialing, accepting);
+            assert_eq!((dialed.is_ok(), accepted.is_ok()), (is_admitted, is_admitted));
+        }
+        assert_eq!([&follower, &leader].map(|side| side.cluster_id().unwrap().refusals()), [3, 2]);
+    }
+}
