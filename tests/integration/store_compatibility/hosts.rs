@@ -127,7 +127,10 @@ async fn assert_namesrv_remembers_broker(dir: &Path) -> TestResult<()> {
     host.start();
     let query = command(own::GET_BROKER_RECORD, &[("brokerName", "a")]);
     let record: BrokerRecord = json::from_java(&TestClient::new().call(&host.namesrv(), query).await?.body.to_bytes())?;
-    assert_eq!(record, BrokerRecord { data_holder: Some(address.clone()), replicas: vec![address] });
+    assert_eq!(
+        record,
+        BrokerRecord { data_holder: Some(address.clone()), replicas: vec![address], ..BrokerRecord::default() }
+    );
     Ok(())
 }
 

@@ -33,7 +33,7 @@ impl LifecycleTask {
         let started_at = self.now();
         let progress = Arc::new(Progress::default());
         self.state.send_replace(State::Starting { progress: Arc::clone(&progress) });
-        self.resolve_config().await;
+        self.config = startup::resolve_hosts(&self.config, self.shared.bind).await;
         self.shared.process_status.add_broker_address(self.config.client_endpoint());
         self.check_before_binding().await.map_err(StopReason::Failed)?;
         self.prepare_founding(&progress).await?;
@@ -121,12 +121,6 @@ impl LifecycleTask {
         Env { tasks: env.tasks.with_cpu_share(weight), pool: env.pool.with_account(), ..env.clone() }
     }
 
-    /// Resolves the host names and the DLedger peers.
-    async fn resolve_config(&mut self) {
-        self.config = startup::resolve_hosts(&self.config, self.shared.bind).await;
-        self.config = peers::with_effective_peers(&self.shared.env, &self.config).await;
-    }
-
     async fn check_before_binding(&self) -> Result<(), String> {
         let store = self.shared.process_access.for_store(&self.config);
         on_pool(&self.shared.env, move |disk| store.refusal(disk)).await?.map_or(Ok(()), Err)?;
@@ -191,17 +185,24 @@ impl LifecycleTask {
         Ok(())
     }
 
-    /// Waits until the replica's generation may serve, and returns it with the HA port.
+    /// Waits until the replica's generation may serve, and returns it with the HA port. The file alone is judged, so the
+    /// saved DLedger membership is applied only afterwards, and not if it is that of a generation that the store leaves.
     async fn join_replicas(
-        &self,
+        &mut self,
         responder: Option<&Responder>,
         progress: &Arc<Progress>,
     ) -> Result<(ListeningSocket, Generation), StopReason> {
+        let mut generation = Generation::FIRST;
         if let Some(responder) = responder {
+            let former = responder.generation();
             self.await_admission(responder, progress).await?;
+            generation = responder.generation();
+            if generation == former {
+                self.config = peers::with_effective_peers(&self.shared.env, &self.config).await;
+            }
         }
         let listener = self.bind_ha_port().map_err(|error| StopReason::Failed(error.reason()))?;
-        Ok((listener, responder.map(Responder::generation).unwrap_or_default()))
+        Ok((listener, generation))
     }
 
     /// Binds the HA port, to which slaves connect.
