@@ -119,7 +119,7 @@ fn a_promoted_standby_has_the_pending_work_and_holds_back_consumers_that_were_ah
     cluster.await_complete_standby();
     cluster.host("s").run("standby promote --yes").expect(FAILED, "the main site still serves");
 
-    cluster.host_mut("s").kill();
+    cluster.host_mut("s").stop();
     send(&shell, &["lost 2", "lost 3"]);
     MAIN_SITE.into_iter().for_each(|name| cluster.host_mut(name).kill());
     cluster.host_mut("s").start();

@@ -31,12 +31,11 @@ const OVERVIEW: &[(&str, &str)] = &[
     ("name_servers", "The NameServers of this container."),
     ("name_servers[].address", "The address."),
     ("name_servers[].reachable", "Whether it responded."),
-    ("standbys", "The standby hosts, as the masters see them."),
-    ("standbys[].host", "The name in the cluster file."),
-    ("standbys[].address", "The IP address or DNS name."),
-    ("standbys[].is_connected", "Whether it replicates from every master."),
-    ("standbys[].lag_seconds", "The highest lag of its brokers."),
-    ("standbys[].is_lower_bound", "Whether the lag may be higher, because it has not caught up with a new master."),
+    (
+        "standbys",
+        "The standby hosts, each with `host`, `address`, `is_connected`, the highest `lag_seconds` of its brokers, and \
+         `is_lower_bound`, which is true until it has caught up with every present master.",
+    ),
 ];
 
 const BROKERS: &[(&str, &str)] = &[
