@@ -239,6 +239,12 @@ families! {
     REPLICA_LAG_BYTES = "mqcontainer_replica_lag_bytes" Gauge Broker ["replica"]
         "Commit log bytes that a replica has not acknowledged, even if it is disconnected. replica is the broker_id \
          of the replica's own series, or the host of a Java slave.";
+    STANDBY_LAG = "mqcontainer_standby_lag_seconds" Gauge Broker ["standby"]
+        "On a DLedger leader, the age of its newest state that a standby is known to have. It is 0 while the copy is \
+         complete, and grows while the standby is behind or absent. After an election, it counts from that election \
+         at most. standby is the member name, such as n9.";
+    STANDBY_CONNECTED = "mqcontainer_standby_connected" Gauge Broker ["standby"]
+        "On a DLedger leader, 1 while the standby responds and replicates.";
     SLAVE_CONNECTED = "mqcontainer_following" Gauge Broker []
         "1 while a slave is connected to its master.";
     ACTING_MASTER = "mqcontainer_acting" Gauge Broker []
@@ -290,6 +296,9 @@ families! {
     REPLICA_IMPAIRED = "mqcontainer_replica_impaired" Gauge Broker ["reason"]
         "1 for the main reason why a replica in Controller or DLedger mode leads only if no other can; reason is disk, \
          old_messages, damage, tables or maintenance.";
+    RIVAL_REPLICAS = "mqcontainer_other_generation_replicas" Gauge Broker []
+        "Running replicas that have the name of this replica in Controller or DLedger mode, but the data of another \
+         generation.";
     STORE_DAMAGED_RANGES = "mqcontainer_store_damaged_ranges" Gauge Broker ["state"]
         "Damaged ranges of the commit log that are neither repaired nor cleared; state is awaiting_repair, unrepaired \
          or conflict.";
@@ -419,6 +428,8 @@ families! {
         "Lookups of host names that failed. Connections then use the last known addresses.";
     DNS_FAILING_NAMES = "mqcontainer_dns_failing_names" Gauge Process []
         "Host names in use whose latest lookup failed or took more than a second. The log names them.";
+    CLUSTER_ID_REFUSALS = "mqcontainer_cluster_id_refusals_total" Counter Process []
+        "Connections that were closed because the other server has another cluster.id. The log names both ids.";
     LOG_SYNCS = "mqcontainer_log_syncs_total" Counter Process []
         "Disk syncs (fsync) for commit logs. One sync may cover several brokers on the same device.";
     RAFT_STREAMS = "mqcontainer_members_streams" Gauge Process []
@@ -485,6 +496,8 @@ families! {
         "Threads; their number does not depend on the number of brokers.";
     HOST_INFO = "mqcontainer_host_info" Gauge Process ["host_name"]
         "1, with the host's name in its cluster file. Absent with other files.";
+    STANDBY_HOST = "mqcontainer_standby_host" Gauge Process []
+        "1 if the cluster file marks this host as a standby. The alerts about outages then leave it out.";
     MAINTENANCE = "mqcontainer_maintenance" Gauge Process []
         "1 while the container is in maintenance, otherwise 0.";
     HOST_CUT_OFF = "mqcontainer_host_cut_off" Gauge Process []

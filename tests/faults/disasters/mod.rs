@@ -1,7 +1,9 @@
 //! What a start must notice, and whether the advice after a loss works.
 
+mod generations;
 mod partial_restore;
 mod recipes;
+mod standby;
 mod start_checks;
 
 use std::time::{Duration, Instant};

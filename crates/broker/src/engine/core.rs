@@ -12,6 +12,7 @@ use std::sync::Arc;
 use mqcontainer_config::Broker;
 use mqcontainer_protocol::body::data_version::DataVersion;
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::ids::{Millis, Moment, Now, PhysicalOffset};
 use mqcontainer_protocol::{json, topic_name};
 use mqcontainer_quorum::ReplicatedLog;
@@ -30,6 +31,7 @@ use crate::features::ha::HaState;
 use crate::features::ha::acting_master::GroupState;
 use crate::features::ha::condition::ConditionState;
 use crate::features::ha::dledger::deferred_queries::DeferredQueries;
+use crate::features::ha::dledger::standby::StandbyState;
 use crate::features::ha::repair::Repair;
 use crate::features::ha::replication::catch_up::CatchUp;
 use crate::features::ha::replication::divergence::DivergenceDetector;
@@ -183,6 +185,8 @@ impl Core {
         let log_end_at_startup = view.log_range().1;
         let group_state = GroupState::new(&config, (&loaded.slaves, loaded.awaited_slaves.as_ref()));
         let ha = HaState {
+            generation: Generation::FIRST,
+            rivals: Vec::new(),
             divergence: DivergenceDetector::default(),
             slaves_ahead: SlavesAhead::default(),
             group: group_state,
@@ -196,6 +200,7 @@ impl Core {
             repair: Repair::new(loaded.slaves.ids.len()),
             next_offsets_record_at: time.steady,
             metadata_replay: None,
+            standby: StandbyState::default(),
             term_state: TermStateTransfer::default(),
             pending_shutdown: None,
             log_end_at_startup,
@@ -436,6 +441,7 @@ impl Core {
             config: Arc::clone(&self.context.config),
             topics: self.metadata.topics.registration(permission),
             has_held_data: self.metadata.has_held_data(&self.context.view),
+            generation: self.ha.generation,
         }
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use mqcontainer_env::mailbox::{Sender, TrySendError, oneshot};
 use mqcontainer_env::{CpuUsage, IoUsage, Panicked, Tasks};
+use mqcontainer_protocol::generation::ReplicaReport;
 use mqcontainer_protocol::headers::founding::FoundingFields;
 use mqcontainer_protocol::ids::BrokerIdentity;
 use mqcontainer_protocol::raft::{Content, MemberId};
@@ -23,6 +24,7 @@ use crate::engine::core::Core;
 use crate::features::access::ReplicaGroupView;
 use crate::features::ha::controller_mode::ReplicaStatus;
 use crate::features::ha::dledger::RaftStatus;
+use crate::features::ha::generation::{is_replicated, refuse_request};
 use crate::features::ha::member_group::OnlineStatus;
 use crate::features::ha::replication::catch_up::CatchUpStatus;
 use crate::features::send::fast_path::FastPathSend;
@@ -125,6 +127,8 @@ pub(crate) enum Control {
     SetPlacement(mqcontainer_raft::Placement),
     /// Says whether the broker may win the first election of its group.
     SetMayFound(bool),
+    /// Names the running replicas of other generations.
+    SetRivals(Vec<ReplicaReport>),
     /// Requests the broker-wide metrics.
     BeginMetricsSnapshot(oneshot::Sender<SnapshotStart>),
     /// Requests the next chunk of per-topic and per-group metrics.
@@ -202,6 +206,11 @@ impl Handle {
         self.send_control(Control::SetMayFound(may_found)).await;
     }
 
+    /// Makes the broker report these running replicas of other generations.
+    pub async fn set_rivals(&self, rivals: Vec<ReplicaReport>) {
+        self.send_control(Control::SetRivals(rivals)).await;
+    }
+
     /// Returns the cluster name, broker name and broker id.
     #[must_use]
     pub fn identity(&self) -> &BrokerIdentity {
@@ -275,8 +284,17 @@ impl Handle {
     }
 
     /// Passes a request to the service for users and policies, or else to the actor.
-    fn route(&self, request: Request) {
-        if UserService::serves(request.command.code) {
+    fn route(&self, mut request: Request) {
+        let generation = self.users.store_generation;
+        if !generation.is_first() && is_replicated(request.command.code) {
+            request.reply.filter_response(move |mut response| {
+                generation.encode(&mut response.ext);
+                response
+            });
+        }
+        if let Some(refusal) = refuse_request(generation, &request.command) {
+            request.reply.respond(refusal);
+        } else if UserService::serves(request.command.code) {
             self.users.serve(request);
         } else if let Err(error) = self.users.require_super_user_if_needed(&request.command) {
             request.reply.respond(error.to_response());

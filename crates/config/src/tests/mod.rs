@@ -3,6 +3,7 @@
 mod access;
 mod archive;
 mod cluster_file;
+mod cluster_id;
 mod conf_files;
 mod conflict_index;
 mod dledger;
@@ -13,6 +14,7 @@ mod key_table;
 mod loading;
 mod name_servers;
 mod proxy;
+mod standby;
 mod tls;
 mod typed_forms;
 mod updates;

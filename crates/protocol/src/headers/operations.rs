@@ -174,12 +174,18 @@ pub mod runtime_key {
     pub const CHECKS_FORWARDED_CALLER: &str = "checksForwardedCaller";
     /// The number of slaves that a master should have.
     pub const SLAVES_EXPECTED: &str = "slavesExpected";
+    /// On a DLedger leader, the lag of each standby, as JSON (body/standby.rs). It is absent if there is none.
+    pub const STANDBYS: &str = "standbys";
+    /// Only on a standby: the store time of its newest committed record.
+    pub const STANDBY_COPY_TIME: &str = "standbyCopyTimestamp";
     /// Whether a slave or follower has yet to catch up with its master, or to join the SyncStateSet.
     pub const IS_CATCHING_UP: &str = "catchingUp";
     /// In Controller mode, whether the Controllers' leader responds to the broker.
     pub const REACHES_CONTROLLER: &str = "reachesController";
     /// What a replica waits for and how an operator can end the wait. It is absent unless an operator may have to act.
     pub const WAITS_FOR: &str = "waitsFor";
+    /// The running replicas of another generation, as JSON (generation.rs). It is absent if there are none.
+    pub const GENERATION_CONFLICT: &str = "generationConflict";
     /// The size of the broker's files on the disk of its commit log.
     pub const STORE_USED_BYTES: &str = "storeUsedBytes";
     /// The broker's share of that disk.

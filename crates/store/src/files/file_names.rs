@@ -63,6 +63,7 @@ table! {
     PREVIOUS_EPOCHS    = "epochFileCheckpoint.bak", Backup::Omitted, Restore::Removed;
 
     // The replica's place in its group. `tools/backup/identity.rs` decides which of the copies a restored store gets.
+    GENERATION         = "generation",              Backup::Copied,  Restore::Removed;
     SLAVES             = "slaves",                  Backup::Copied,  Restore::OwnStep;
     RAFT_STATE         = "raftState",               Backup::Copied,  Restore::Removed;
     RAFT_PEERS         = "raftPeers",               Backup::Copied,  Restore::Removed;
@@ -101,6 +102,9 @@ table! {
 
 /// The directory in [`QUARANTINE`] for the bytes that repairs have replaced. It is not a quarantined log.
 pub(crate) const DAMAGED_RECORDS: &str = "damaged";
+
+/// The file in [`CONFIG`] with the consumer offsets at the promotion of a standby.
+pub const PROMOTED_OFFSETS: &str = "promotedOffsets.json";
 
 /// The only file in [`CONFIG`] that a backup omits. It belongs to the timer log, which is rebuilt.
 pub const TIMER_SLOTS: &str = "timerslots";

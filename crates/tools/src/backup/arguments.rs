@@ -78,6 +78,26 @@ pub struct RestoreArguments {
     /// Print JSON instead of text
     #[arg(long)]
     pub(super) json: bool,
+    /// Whether the caller promotes a standby, and has its own advice about consumers.
+    #[arg(skip)]
+    pub(super) is_promotion: bool,
+}
+
+impl RestoreArguments {
+    /// Returns a confirmed `restore --new-group` of all brokers, from a backup or else in place.
+    pub(crate) fn of_promotion(backup: Option<PathBuf>) -> RestoreArguments {
+        RestoreArguments {
+            in_place: backup.is_none(),
+            dir: backup,
+            broker: Vec::new(),
+            new_group: true,
+            rename: false,
+            dry_run: false,
+            yes: true,
+            json: false,
+            is_promotion: true,
+        }
+    }
 }
 
 /// Returns the name by which `--broker` selects exactly this broker.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use mqcontainer_auth::SharedAccessTable;
 use mqcontainer_broker::{PeerChannels, StartedBroker};
 use mqcontainer_env::{Env, ListeningSocket};
+use mqcontainer_protocol::generation::Generation;
 use mqcontainer_raft::Placement;
 use mqcontainer_remoting::BACKLOG;
 use mqcontainer_store::Progress;
@@ -17,6 +18,7 @@ use super::{LifecycleTask, RunningBroker, StopReason};
 use crate::cluster::escape;
 use crate::container::dledger::group_member::DledgerMember;
 use crate::container::dledger::peers;
+use crate::container::generation::Responder;
 use crate::container::secured_stores::on_pool;
 use crate::container::supervisor::own_address;
 use crate::container::supervisor::ports::{BrokerPorts, StartupGate};
@@ -31,19 +33,19 @@ impl LifecycleTask {
         let started_at = self.now();
         let progress = Arc::new(Progress::default());
         self.state.send_replace(State::Starting { progress: Arc::clone(&progress) });
-        self.resolve_config().await;
+        self.config = startup::resolve_hosts(&self.config, self.shared.bind).await;
         self.shared.process_status.add_broker_address(self.config.client_endpoint());
         self.check_before_binding().await.map_err(StopReason::Failed)?;
         self.prepare_founding(&progress).await?;
-        let gate = StartupGate::new(&self.config, &progress, &self.shared);
-        let env = self.create_env();
-        let users = SharedAccessTable::new();
+        let (env, users) = (self.create_env(), SharedAccessTable::new());
+        let responder = self.create_responder(&users).await?;
+        let gate = StartupGate::new(&self.config, &progress, &self.shared, responder.clone());
         let ports = self.open_ports(&gate, &users, &env).await.map_err(StopReason::Failed)?;
-        let ha_listener = match self.bind_ha_port() {
-            Ok(listener) => listener,
-            Err(error) => {
+        let (ha_listener, generation) = match self.join_replicas(responder.as_deref(), &progress).await {
+            Ok(joined) => joined,
+            Err(reason) => {
                 ports.close().await;
-                return Err(StopReason::Failed(error.reason()));
+                return Err(reason);
             }
         };
         self.update_upstream();
@@ -52,7 +54,7 @@ impl LifecycleTask {
         let escapes =
             escape::start(|| self.shared.escape_context(&self.config), &self.config, &self.tasks, &self.label);
         let (listener, local_links, mut dledger_member) =
-            DledgerMember::prepare(&self.shared.dledger_transport, &self.config, ha_listener);
+            DledgerMember::prepare(&self.shared.dledger_transport, (&self.config, generation), ha_listener);
         let peer_channels = PeerChannels {
             listener,
             link_security: self.shared.link_security.clone(),
@@ -110,19 +112,13 @@ impl LifecycleTask {
         self.update_upstream();
         self.state.send_replace(State::Serving(serving));
         self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_visible_to_local_slaves);
-        Ok(RunningBroker { started, ports, members, dledger_member })
+        Ok(RunningBroker { started, ports, members, dledger_member, responder })
     }
 
     /// Returns an environment whose tasks and I/O jobs are charged to this run of the broker.
     fn create_env(&self) -> Env {
         let (weight, env) = (usize::try_from(self.config.limits.cpu_weight).unwrap_or(1), &self.shared.env);
         Env { tasks: env.tasks.with_cpu_share(weight), pool: env.pool.with_account(), ..env.clone() }
-    }
-
-    /// Resolves the host names and the DLedger peers.
-    async fn resolve_config(&mut self) {
-        self.config = startup::resolve_hosts(&self.config, self.shared.bind).await;
-        self.config = peers::with_effective_peers(&self.shared.env, &self.config).await;
     }
 
     async fn check_before_binding(&self) -> Result<(), String> {
@@ -174,7 +170,8 @@ impl LifecycleTask {
             gate.open(started.handle.clone());
         }
         let registration = registration(&self.shared, &self.config, started, is_online);
-        if is_online {
+        // A standby never registers, so that no route leads to it.
+        if is_online && !self.config.is_standby() {
             self.shared.registrar.update_and_wait(registration).await;
         } else if self.config.group.acting_master {
             // The registrar does not register a pre-online broker. It only queries the members of the broker's group.
@@ -187,6 +184,26 @@ impl LifecycleTask {
             gate.open(started.handle.clone());
         }
         Ok(())
+    }
+
+    /// Waits until the replica's generation may serve, and returns it with the HA port. The file alone is judged, so the
+    /// saved DLedger membership is applied only afterwards, and not if it is that of a generation that the store leaves.
+    async fn join_replicas(
+        &mut self,
+        responder: Option<&Responder>,
+        progress: &Arc<Progress>,
+    ) -> Result<(ListeningSocket, Generation), StopReason> {
+        let mut generation = Generation::FIRST;
+        if let Some(responder) = responder {
+            let former = responder.generation();
+            self.await_admission(responder, progress).await?;
+            generation = responder.generation();
+            if generation == former {
+                self.config = peers::with_effective_peers(&self.shared.env, &self.config).await;
+            }
+        }
+        let listener = self.bind_ha_port().map_err(|error| StopReason::Failed(error.reason()))?;
+        Ok((listener, generation))
     }
 
     /// Binds the HA port, to which slaves connect.

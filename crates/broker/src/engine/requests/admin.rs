@@ -106,6 +106,7 @@ impl Core {
             request::GET_BROKER_EPOCH_CACHE => {
                 let mut response = self.ha.epoch_cache_response(&self.context);
                 self.ha.founding_fields(&self.metadata, &self.context).encode(&mut response.ext);
+                self.ha.generation.encode(&mut response.ext);
                 Ok(response.into())
             }
             request::GET_BROKER_CONFIG => Ok(broker_config::get_config(&self.config_version, &self.context).into()),
@@ -229,7 +230,7 @@ impl Core {
             request::GET_ALL_CONSUMER_OFFSET => {
                 Outcome::whole_table(command, broker_config::all_consumer_offsets(consumer_state, context, command))
             }
-            request::GET_ALL_DELAY_OFFSET => broker_config::all_delay_offsets(schedule).into(),
+            request::GET_ALL_DELAY_OFFSET => broker_config::all_delay_offsets(schedule, context).into(),
             request::GET_ALL_MESSAGE_REQUEST_MODE => Outcome::Compute(groups::all_request_modes(metadata, command)),
             request::SET_MESSAGE_REQUEST_MODE => assignment::set_request_mode(metadata, context, command)?.into(),
             request::GET_TIMER_CHECK_POINT => timer_handler::checkpoint(context).into(),

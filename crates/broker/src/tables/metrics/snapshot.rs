@@ -89,6 +89,8 @@ pub struct Snapshot {
     pub findings: StoreFindings,
     /// Why this replica of an elected group leads only if no other can.
     pub impairment: Option<Impairment>,
+    /// The number of running replicas that have this name and another generation.
+    pub rival_replicas: usize,
     /// The state of the archive, if the store has one.
     pub archive: Option<ArchiveStatus>,
     /// Metrics of the timer wheel, if the store has one.
@@ -115,6 +117,8 @@ pub struct Snapshot {
     pub replicas_expected: usize,
     /// Replication lag in bytes of each slave or follower, including disconnected ones.
     pub replica_lags: BTreeMap<String, i64>,
+    /// On a DLedger leader, how far each standby is behind.
+    pub standbys: Vec<mqcontainer_protocol::body::standby::StandbyLag>,
     /// Whether this slave is connected to its master; `None` on a master.
     pub is_connected_to_master: Option<bool>,
     /// Whether this slave is the acting master.

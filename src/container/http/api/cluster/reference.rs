@@ -31,6 +31,11 @@ const OVERVIEW: &[(&str, &str)] = &[
     ("name_servers", "The NameServers of this container."),
     ("name_servers[].address", "The address."),
     ("name_servers[].reachable", "Whether it responded."),
+    (
+        "standbys",
+        "The standby hosts, each with `host`, `address`, `is_connected`, the highest `lag_seconds` of its brokers, and \
+         `is_lower_bound`, which is true until it has caught up with every present master.",
+    ),
 ];
 
 const BROKERS: &[(&str, &str)] = &[
