@@ -88,6 +88,13 @@ async fn promote(
     if roots(&promoted.config) != roots(site.config) {
         return Err(Error::Failed(format!("{} would name other stores; use absolute paths", new_path.display())));
     }
+    // Otherwise a command on the wrong machine would stop the brokers before the restore notices it.
+    if let Some(root) = roots(site.config).iter().find(|root| !SystemDisk.exists(root)) {
+        return Err(Error::Failed(format!(
+            "{} does not exist; run this command on host {host}, as the container's user and in its working directory",
+            root.display()
+        )));
+    }
     let state = container.state(host).await?;
     let ages = describe_copy(site, container, state.is_some(), out).await?;
     out.table(&ages)?;
@@ -101,6 +108,10 @@ async fn promote(
         "promote the standby, and give up whatever only the main site has; if that site is merely cut off, it keeps \
          serving until you stop it",
     )?;
+    // The main site may have returned while the question was open.
+    if !arguments.yes {
+        check_main_site(site, container.admin, out).await?;
+    }
     prepare_file(arguments.output.is_some().then_some(new_path), site, &former, &promoted)?;
     container.stop_brokers(site, &state.unwrap_or_default()).await?;
     let repeat =
