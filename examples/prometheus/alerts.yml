@@ -146,6 +146,19 @@ groups:
             {{- range printf "mqcontainer:broker_gone{%s,cluster=%q}" $scope $labels.cluster | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}.
             The alert resolves after a day; silence it if they were removed on purpose
 
+      # Both sides of a conflict report it, and each may be scraped by a Prometheus of its own.
+      - alert: GenerationsConflict
+        expr: count by (job, namespace, service, cluster) (mqcontainer_other_generation_replicas > 0)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            These brokers of {{ $labels.cluster }} run in two generations, which may both accept messages:
+            {{- $scope := printf "job=%q,namespace=%q,service=%q" $labels.job $labels.namespace $labels.service }}
+            {{- range printf "count by (node_id) (mqcontainer_other_generation_replicas{%s,cluster=%q} > 0)" $scope $labels.cluster | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}.
+            mqcontainer status names the command that resolves it
+
       - alert: NoProxy
         expr: >-
           group by (job, namespace, service, cluster) (last_over_time(rocketmq_proxy_up[1d]) and on (job, namespace, service, instance) up == 0)

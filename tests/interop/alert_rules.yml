@@ -622,3 +622,19 @@ tests:
         exp_samples:
           - { labels: '{alertname="ReplicaBehind",severity="warning",service="lag"}', value: 1 }
           - { labels: '{alertname="BrokerDown",severity="critical",service="outage"}', value: 1 }
+
+  - name: replicas of another generation give one critical alert until they are resynced
+    interval: 1m
+    input_series:
+      - { series: 'mqcontainer_other_generation_replicas{service="split",instance="h1",cluster="c",node_id="a"}', values: 1x10 0x10 }
+      - { series: 'mqcontainer_other_generation_replicas{service="split",instance="h2",cluster="c",node_id="a"}', values: 2x10 0x10 }
+      - { series: 'mqcontainer_other_generation_replicas{service="split",instance="h1",cluster="c",node_id="b"}', values: 0x20 }
+      - { series: 'mqcontainer_other_generation_replicas{service="healthy",instance="h1",cluster="c",node_id="a"}', values: 0x20 }
+    alert_rule_test:
+      - alertname: GenerationsConflict
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { service: split, cluster: c, severity: critical }
+            exp_annotations:
+              summary: "These brokers of c run in two generations, which may both accept messages: a. mqcontainer status names the command that resolves it"
+      - { alertname: GenerationsConflict, eval_time: 15m, exp_alerts: [] }
