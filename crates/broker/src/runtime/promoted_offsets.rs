@@ -1,5 +1,5 @@
-//! The file with the consumer offsets at the promotion of a standby. The promotion creates it empty, because only the
-//! broker knows the offsets once it has replayed its log.
+//! The file with the consumer offsets and queue ends at the promotion of a standby. The promotion creates it empty,
+//! because only the broker knows them, once it has replayed its log.
 
 use std::io::ErrorKind;
 
@@ -11,8 +11,7 @@ use super::metadata_files::unreadable_error;
 use super::startup::StartError;
 use crate::engine::core::Core;
 use crate::tables::metadata::persistence::MetadataFile;
-use crate::tables::offsets::ConsumerOffsets;
-use crate::tables::offsets::promotion::PromotedOffsets;
+use crate::tables::offsets::promotion::PromotionFile;
 
 /// Loads the file, if there is one. An empty or corrupt file gets the current offsets, which can only repeat messages.
 pub(super) fn load(core: &mut Core, disk: &dyn Disk) -> Result<(), StartError> {
@@ -23,10 +22,14 @@ pub(super) fn load(core: &mut Core, disk: &dyn Disk) -> Result<(), StartError> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(unreadable_error(&store.config_dir(), MetadataFile::offsets(store), &error)),
     };
-    let saved = ConsumerOffsets::from_json(&content).ok().filter(|_| !content.is_empty());
-    if saved.is_none() {
-        replace_using_reserve(disk, store, &path, &core.consumer_state.offsets.to_json())?;
-    }
-    core.consumer_state.promoted = PromotedOffsets::new(saved.as_ref().unwrap_or(&core.consumer_state.offsets));
+    let file = if let Some(file) = PromotionFile::from_json(&content) {
+        file
+    } else {
+        let file =
+            PromotionFile::new(core.context.time.wall, &core.consumer_state.offsets, core.context.view.queue_ends());
+        replace_using_reserve(disk, store, &path, &file.to_json())?;
+        file
+    };
+    core.consumer_state.promoted = file.into();
     Ok(())
 }

@@ -79,10 +79,10 @@ pub(crate) fn update_consumer_offset(
     let group = header.consumer_group;
     metadata.get_or_create_group(context, group)?;
     metadata.topic_or_lmq(context, header.topic)?;
-    let ConsumerState { promoted, offsets, .. } = &*consumer_state;
+    let ConsumerState { promoted, offsets, .. } = &mut *consumer_state;
     let key = || (TopicGroup { topic: header.topic.into(), group: group.into() }, header.queue_id);
     // The offset may be one of the site that this broker has replaced. The consumer's next pull corrects it.
-    if !promoted.is_empty() && promoted.correction(offsets, &key(), header.commit_offset).is_some() {
+    if promoted.is_active(context.time.wall) && promoted.correction(offsets, &key(), header.commit_offset).is_some() {
         return Ok(ok());
     }
     let accepted =

@@ -157,10 +157,16 @@ impl PullHandler<'_> {
     /// Returns where the consumer must continue, if its offset may be one of the site that this broker has replaced.
     fn correct_after_promotion(&mut self, pull: &Pull, command: &Command) -> Option<QueueOffset> {
         let ConsumerState { promoted, offsets, .. } = &mut *self.consumer_state;
-        if promoted.is_empty() || self.context.is_slave() || command.ext.get(INSPECTION_FIELD).is_some() {
+        if !promoted.is_active(self.context.time.wall)
+            || self.context.is_slave()
+            || command.ext.get(INSPECTION_FIELD).is_some()
+        {
             return None;
         }
         let pair = TopicGroup { topic: Arc::clone(&pull.topic), group: Arc::clone(&pull.group) };
+        if self.clients.consumers.get(&pull.group).is_some_and(|it| it.message_model == MessageModel::Broadcasting) {
+            return promoted.on_broadcast_pull((pair, pull.queue), pull.connection, pull.from);
+        }
         promoted.on_pull(offsets, &(pair, pull.queue), pull.from)
     }
 

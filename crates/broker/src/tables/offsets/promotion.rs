@@ -7,60 +7,159 @@
 //!
 //! The offsets at the promotion are kept in a file that never changes. A committed offset above them proves that the
 //! group has returned, so a restart neither forgets a group that is still away nor rewinds one that has moved on.
+//!
+//! A broadcasting consumer has no saved offset, and neither has a group whose commits the copy lacks. These are sent back
+//! to the end that the queue had at the promotion. They look like consumers that have started since, which then repeat
+//! messages, so this rule applies only for [`WATCH_MILLIS`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use mqcontainer_protocol::ids::{QueueId, QueueOffset};
+use mqcontainer_protocol::body::queue_ends::QueueEnds;
+use mqcontainer_protocol::ids::{Millis, QueueId, QueueOffset};
+use mqcontainer_protocol::json;
+use mqcontainer_remoting::ConnectionId;
+use serde::{Deserialize, Serialize};
 
-use super::{ConsumerOffsets, TopicGroup};
+use super::{ConsumerOffsets, OffsetTable, QueueOffsets, TopicGroup, table_from_file, table_to_file};
+use crate::tables::metadata::groups::is_system;
 
-/// The offsets at the promotion, for the queues from which their group has not pulled since this broker started.
+/// How long after the promoted broker's first start it corrects consumers that have no offset in the copy.
+const WATCH_MILLIS: i64 = 3_600_000;
+
+/// The maximum number of entries in [`Watch::returned`]. At the limit, the watch ends.
+const RETURNED_MAX: usize = 1_000_000;
+
+type GroupQueue = (TopicGroup, QueueId);
+
+/// What a promoted broker knows about the consumers that may still have offsets of the former site.
 #[derive(Debug, Default)]
-pub(crate) struct PromotedOffsets(BTreeMap<(TopicGroup, QueueId), QueueOffset>);
+pub(crate) struct PromotedOffsets {
+    /// The offsets at the promotion, for the queues from which their group has not pulled since this broker started.
+    awaited: BTreeMap<GroupQueue, QueueOffset>,
+    watch: Option<Watch>,
+}
+
+/// The state of the rule for consumers without an offset in the copy.
+#[derive(Debug)]
+struct Watch {
+    until: Millis,
+    queue_ends: QueueEnds,
+    /// The groups, and the connections of broadcasting consumers, that need no further correction.
+    returned: BTreeSet<(GroupQueue, Option<ConnectionId>)>,
+}
+
+impl Watch {
+    fn end_of(&self, (pair, queue): &GroupQueue) -> QueueOffset {
+        QueueOffset(self.queue_ends.ends.get(&*pair.topic).and_then(|ends| ends.get(&queue.0)).copied().unwrap_or(0))
+    }
+}
+
+/// The content of `promotedOffsets.json`.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PromotionFile {
+    started_at: i64,
+    offset_table: BTreeMap<String, BTreeMap<String, i64>>,
+    queue_ends: QueueEnds,
+}
+
+impl PromotionFile {
+    pub(crate) fn new(now: Millis, offsets: &ConsumerOffsets, queue_ends: QueueEnds) -> PromotionFile {
+        let table: OffsetTable = offsets.iter().map(|(pair, queues)| (pair.clone(), queues.clone())).collect();
+        PromotionFile { started_at: now.0, offset_table: table_to_file(&table), queue_ends }
+    }
+
+    pub(crate) fn from_json(content: &[u8]) -> Option<PromotionFile> {
+        json::from_java(content).ok()
+    }
+
+    pub(crate) fn to_json(&self) -> Vec<u8> {
+        json::to_java(self)
+    }
+}
+
+impl From<PromotionFile> for PromotedOffsets {
+    fn from(PromotionFile { started_at, offset_table, queue_ends }: PromotionFile) -> PromotedOffsets {
+        let watch = Watch { until: Millis(started_at).plus(WATCH_MILLIS), queue_ends, returned: BTreeSet::new() };
+        PromotedOffsets { watch: Some(watch), ..PromotedOffsets::awaiting(table_from_file(offset_table).iter()) }
+    }
+}
 
 impl PromotedOffsets {
-    pub(crate) fn new(at_promotion: &ConsumerOffsets) -> PromotedOffsets {
-        let mut offsets = BTreeMap::new();
-        for (pair, queues) in at_promotion.iter() {
-            offsets.extend(queues.iter().map(|(queue, offset)| ((pair.clone(), *queue), *offset)));
+    #[cfg(test)]
+    fn new(at_promotion: &ConsumerOffsets) -> PromotedOffsets {
+        PromotedOffsets::awaiting(at_promotion.iter())
+    }
+
+    fn awaiting<'a>(at_promotion: impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets)>) -> PromotedOffsets {
+        let mut awaited = BTreeMap::new();
+        for (pair, queues) in at_promotion {
+            awaited.extend(queues.iter().map(|(queue, offset)| ((pair.clone(), *queue), *offset)));
         }
-        PromotedOffsets(offsets)
+        PromotedOffsets { awaited, watch: None }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.awaited.is_empty() && self.watch.is_none()
+    }
+
+    /// Ends the watch if that is due, and returns whether any consumer may still need a correction.
+    pub(crate) fn is_active(&mut self, now: Millis) -> bool {
+        self.watch.take_if(|watch| now >= watch.until || watch.returned.len() >= RETURNED_MAX);
+        !self.is_empty()
     }
 
     /// Returns the offset from which the group must continue, if the `claimed` one may stem from the former site.
     pub(crate) fn correction(
         &self,
         offsets: &ConsumerOffsets,
-        key: &(TopicGroup, QueueId),
+        key: &GroupQueue,
         claimed: QueueOffset,
     ) -> Option<QueueOffset> {
-        let (at_promotion, (pair, queue)) = (self.0.get(key)?, key);
-        offsets.get(&pair.topic, &pair.group, *queue).filter(|saved| saved <= at_promotion && *saved < claimed)
+        let (pair, queue) = key;
+        let saved = offsets.get(&pair.topic, &pair.group, *queue);
+        if let Some(at_promotion) = self.awaited.get(key) {
+            return saved.filter(|saved| saved <= at_promotion && *saved < claimed);
+        }
+        // Admin tools read at any offset in the name of a system group.
+        let watch = self.watch.as_ref().filter(|_| !is_system(&pair.group))?;
+        let end = watch.end_of(key);
+        let is_proven = claimed <= end || saved > Some(end) || watch.returned.contains(&(key.clone(), None));
+        (!is_proven).then_some(saved.unwrap_or(end))
     }
 
     /// Like [`PromotedOffsets::correction`]. A pull that needs none shows that the group has returned.
     pub(crate) fn on_pull(
         &mut self,
         offsets: &ConsumerOffsets,
-        key: &(TopicGroup, QueueId),
+        key: &GroupQueue,
         from: QueueOffset,
     ) -> Option<QueueOffset> {
         let correction = self.correction(offsets, key, from);
         if correction.is_none() {
-            self.0.remove(key);
+            self.awaited.remove(key);
+            if let Some(watch) = &mut self.watch {
+                watch.returned.insert((key.clone(), None));
+            }
         }
         correction
+    }
+
+    /// Returns where a broadcasting consumer must continue. Like a reset, this reaches each connection once.
+    pub(crate) fn on_broadcast_pull(
+        &mut self,
+        key: GroupQueue,
+        connection: ConnectionId,
+        from: QueueOffset,
+    ) -> Option<QueueOffset> {
+        let watch = self.watch.as_mut()?;
+        let end = watch.end_of(&key);
+        (watch.returned.insert((key, Some(connection))) && from > end).then_some(end)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use mqcontainer_protocol::ids::Millis;
-
     use super::*;
 
     fn key(group: &str) -> (TopicGroup, QueueId) {
@@ -88,5 +187,47 @@ mod tests {
         let corrections = [7, 10, 11].map(|saved| promoted.correction(&committed(saved), &key("g"), QueueOffset(15)));
         assert_eq!(corrections, [Some(QueueOffset(7)), Some(QueueOffset(10)), None]);
         assert_eq!(promoted.correction(&committed(10), &key("new"), QueueOffset(15)), None);
+    }
+
+    /// Returns the state after a start with a file in which the queue ends at 12, and `g` is at 10.
+    fn started() -> PromotedOffsets {
+        let queue_ends = QueueEnds { ends: [("t".to_owned(), [(0, 12)].into())].into(), position: 0 };
+        let content = PromotionFile::new(Millis(0), &committed(10), queue_ends).to_json();
+        PromotionFile::from_json(&content).unwrap().into()
+    }
+
+    #[test]
+    fn a_group_without_an_offset_is_sent_back_to_the_end_of_the_copy() {
+        let (mut promoted, mut offsets) = (started(), committed(10));
+        let mut pull = |group, from| promoted.on_pull(&offsets, &key(group), QueueOffset(from)).map(|it| it.0);
+        assert_eq!([15, 15, 12, 15].map(|from| pull("new", from)), [Some(12), Some(12), None, None]);
+        assert_eq!([15, 10, 15].map(|from| pull("g", from)), [Some(10), None, None]);
+        assert_eq!(pull("TOOLS_CONSUMER", 15), None);
+        // After a restart, only a commit beyond that end shows that the group has returned.
+        for (saved, expected) in [(11, Some(QueueOffset(11))), (13, None)] {
+            offsets.commit(Millis(0), "t", "new", QueueId(0), QueueOffset(saved));
+            assert_eq!(started().correction(&offsets, &key("new"), QueueOffset(15)), expected);
+        }
+    }
+
+    #[test]
+    fn each_broadcasting_consumer_is_sent_back_once() {
+        let mut promoted = started();
+        let pulls = [(1, 15), (1, 15), (2, 14), (3, 12), (3, 15)].map(|(connection, from)| {
+            promoted.on_broadcast_pull(key("all"), ConnectionId(connection), QueueOffset(from)).map(|it| it.0)
+        });
+        assert_eq!(pulls, [Some(12), None, Some(12), None, None]);
+    }
+
+    #[test]
+    fn only_groups_with_an_offset_are_awaited_for_longer_than_the_watch() {
+        let (mut promoted, offsets) = (started(), committed(10));
+        assert!(promoted.is_active(Millis(WATCH_MILLIS)));
+        assert_eq!(promoted.on_broadcast_pull(key("all"), ConnectionId(1), QueueOffset(15)), None);
+        assert_eq!(promoted.on_pull(&offsets, &key("new"), QueueOffset(15)), None);
+        let pulls = [15, 10].map(|from| promoted.on_pull(&offsets, &key("g"), QueueOffset(from)));
+        assert_eq!(pulls, [Some(QueueOffset(10)), None]);
+        assert!(!promoted.is_active(Millis(WATCH_MILLIS)));
+        assert!(PromotionFile::from_json(b"").is_none());
     }
 }

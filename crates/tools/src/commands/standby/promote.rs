@@ -120,8 +120,8 @@ async fn promote(
         out.warn_incomplete("the restore has reported a problem above");
     }
     out.note(format_args!(
-        "note: broadcasting consumers, and groups without an offset in the copy, can skip new messages; rewind \
-         them as docs/operations/standby.md says"
+        "note: broadcasting consumers, and groups without an offset in the copy, must connect within an hour, or they \
+         can skip new messages; see docs/operations/standby.md"
     ));
     if arguments.output.is_some() {
         let start = Advice::run_host(new_path.display(), host);
