@@ -1,15 +1,18 @@
 //! Whether the main site still serves. Its replicas are asked directly, because its NameServers may be lost.
 
+use std::collections::BTreeMap;
+
 use futures_util::future::join_all;
 use mqcontainer_admin::{AdminClient, Broker, Error as AdminError};
 use mqcontainer_protocol::body::condition::{Condition, Participation};
 use mqcontainer_protocol::body::hosts::ListedHost;
 use mqcontainer_protocol::headers::operations::runtime_key;
+use mqcontainer_remoting::CallError;
 
 /// What a replica on another host has answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// It does not respond, or keeps its store closed.
+    /// It accepts no connection, or keeps its store closed.
     Silent,
     /// It runs, and is not the master.
     Follower,
@@ -25,27 +28,42 @@ pub(super) struct Replica<'a> {
     pub answer: Answer,
 }
 
-pub(super) async fn ask<'a>(admin: &AdminClient, hosts: impl Iterator<Item = &'a ListedHost>) -> Vec<Replica<'a>> {
+/// Returns the answers, and for each host that could not be asked, the reason.
+pub(super) async fn ask<'a>(
+    admin: &AdminClient,
+    hosts: impl Iterator<Item = &'a ListedHost>,
+) -> (Vec<Replica<'a>>, BTreeMap<&'a str, String>) {
     let replicas = hosts.flat_map(|host| host.replicas.iter().map(move |(name, address)| (host, name, address)));
-    let queries =
-        replicas.map(async |(host, name, address)| Replica { host, name, answer: role(admin, address).await });
-    join_all(queries).await
+    let queries = replicas.map(async |(host, name, address)| (host, name, role(admin, address).await));
+    let (mut replicas, mut failures) = (Vec::new(), BTreeMap::new());
+    for (host, name, result) in join_all(queries).await {
+        let answer = result.unwrap_or_else(|error| {
+            failures.entry(host.name.as_str()).or_insert_with(|| error.to_string());
+            answer_after(&error)
+        });
+        replicas.push(Replica { host, name, answer });
+    }
+    (replicas, failures)
 }
 
-async fn role(admin: &AdminClient, address: &str) -> Answer {
-    let runtime = match admin.runtime_info(&Broker::from_address(address)).await {
-        Ok(runtime) => runtime,
-        Err(AdminError::Unreachable { .. }) => return Answer::Silent,
-        Err(_) => return Answer::Unknown,
-    };
+/// A replica that has accepted the connection runs, even if it is too slow to respond or closes the connection.
+fn answer_after(error: &AdminError) -> Answer {
+    match error {
+        AdminError::Unreachable { source: CallError::Connect { .. }, .. } => Answer::Silent,
+        _ => Answer::Unknown,
+    }
+}
+
+async fn role(admin: &AdminClient, address: &str) -> Result<Answer, AdminError> {
+    let runtime = admin.runtime_info(&Broker::from_address(address)).await?;
     let json: Option<String> = runtime.get(runtime_key::CONDITION);
-    match json.and_then(|json| serde_json::from_str::<Condition>(&json).ok()) {
+    Ok(match json.and_then(|json| serde_json::from_str::<Condition>(&json).ok()) {
         Some(condition) if condition.participation == Participation::Master => Answer::Master,
         Some(_) => Answer::Follower,
         // Only a replica that stays out because of its generation reports a wait and no condition.
         None if runtime.get::<String>(runtime_key::WAITS_FOR).is_some() => Answer::Silent,
         None => Answer::Unknown,
-    }
+    })
 }
 
 /// Returns why the standby must not be promoted. A running majority counts, because it may be electing a master.
@@ -89,5 +107,14 @@ mod tests {
             assert_eq!(found.is_some(), expected.is_some(), "{answers:?}");
             assert!(found.unwrap_or_default().starts_with(expected.unwrap_or_default()), "{answers:?}");
         }
+    }
+
+    #[test]
+    fn a_replica_that_accepts_a_connection_is_not_taken_for_stopped() {
+        let after = |source| answer_after(&AdminError::Unreachable { server: "x".to_owned(), source });
+        let (remote, timeout) = (([127, 0, 0, 1], 1).into(), std::time::Duration::from_secs(3));
+        assert_eq!(after(CallError::Timeout { remote, timeout }), Unknown);
+        assert_eq!(after(CallError::Closed(mqcontainer_remoting::CloseReason::Asked)), Unknown);
+        assert_eq!(after(CallError::Connect { address: "x".to_owned(), reason: "refused".to_owned() }), Silent);
     }
 }

@@ -176,7 +176,12 @@ async fn describe_copy(
 
 async fn check_main_site(site: &Site<'_>, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let own = site.host()?;
-    let replicas = main_site::ask(admin, site.config.listed_hosts.iter().filter(|host| host.name != own)).await;
+    let others = site.config.listed_hosts.iter().filter(|host| host.name != own);
+    let (replicas, failures) = main_site::ask(admin, others).await;
+    // Only the operator can tell a lost host from a failure of DNS, TLS or the link.
+    for (host, reason) in failures {
+        out.note(format_args!("warning: make sure that host {host} has stopped, because it cannot be asked: {reason}"));
+    }
     if let Some(obstacle) = main_site::obstacle(&replicas) {
         return Err(Error::Failed(format!("the main site still serves: {obstacle}; stop all its hosts first")));
     }
