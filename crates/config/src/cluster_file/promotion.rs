@@ -13,16 +13,17 @@ use super::tables::HOSTS_KEY;
 const SITE_KEYS: [&str; 5] = ["namesrvAddr", "dLegerPeers", "preferredLeaderId", "raft.learners", "raft.standbys"];
 
 /// Keys that lead clients to a site. Only a value that the file gives to the standby itself remains.
-const ENTRY_KEYS: [&str; 1] = ["remotingAccessAddr"];
+const ENTRY_KEYS: [&str; 2] = ["remotingAccessAddr", "grpc.advertised_address"];
 
 /// Keys with addresses and files of the real hosts, which a drill must not use.
-const MACHINE_KEYS: [&str; 14] = [
+const MACHINE_KEYS: [&str; 15] = [
     "bindAddress",
     "brokerIP1",
     "brokerIP2",
     "listen",
     "networks.addresses",
     "remotingAccessAddr",
+    "grpc.advertised_address",
     "storePathRootDir",
     "storePathCommitLog",
     "storePathEpochFile",

@@ -99,3 +99,17 @@ fn the_file_of_a_drill_has_no_address_directory_or_bucket_of_the_original() {
     assert_eq!(config.brokers[0].store.root, Path::new("/drill/store/orders"));
     assert_eq!(config.container.namesrv_addrs, ["127.0.0.5:9876"]);
 }
+
+#[test]
+fn grpc_clients_are_never_sent_to_another_site() {
+    let shared = "grpc.advertised_address = 'main.example.com:8081'";
+    let own = "on.s.grpc.advertised_address = 'far.example.com:8081'";
+    let drill = Some(DrillSite { address: "127.0.0.5", dir: Path::new("/drill") });
+    for (keys, drill, expected) in
+        [(&[shared][..], None, ""), (&[shared, own], None, "far.example.com:8081"), (&[shared, own], drill, "")]
+    {
+        let file = FILE.replace("[proxy]", &format!("[proxy]\n{}", keys.join("\n")));
+        let config = try_on("s", &promoted_file(&file, "s", drill).unwrap()).unwrap();
+        assert_eq!(config.proxy.unwrap().advertised, expected);
+    }
+}

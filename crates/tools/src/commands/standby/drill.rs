@@ -6,6 +6,7 @@ use clap::Args;
 use mqcontainer_config::advice::Advice;
 use mqcontainer_config::{Config, DrillSite};
 use mqcontainer_env::{Disk, SystemDisk};
+use mqcontainer_protocol::host_port::HostPort;
 
 use super::{Site, file_error};
 use crate::commands::{Error, Outcome, Output};
@@ -43,6 +44,7 @@ pub fn run(arguments: &Arguments, site: &Site<'_>) -> Result<Outcome, Error> {
     let path = dir.join(FILE_NAME);
     let promoted = site.promoted(&site.read(site.path)?, &path, Some(DrillSite { address, dir: &dir }))?;
     check_is_apart(&promoted.config, &dir)?;
+    check_advertises_itself(&promoted.config)?;
     let outcome = site.found_group(&promoted.config, Some(backup.clone()))?;
     SystemDisk.replace_private(&path, promoted.text.as_bytes()).map_err(file_error("write", &path))?;
     let start = Advice::run_host(path.display(), host);
@@ -63,5 +65,73 @@ fn check_is_apart(config: &Config, dir: &Path) -> Result<(), Error> {
             path.display()
         ))),
         None => Ok(()),
+    }
+}
+
+/// An address in an included file would lead the copy's clients to production.
+fn check_advertises_itself(config: &Config) -> Result<(), Error> {
+    let is_own =
+        |endpoint: &str| config.listed_hosts.iter().any(|it| it.address == HostPort::split(endpoint).host_text);
+    let brokers = config.brokers.iter().map(|broker| ("brokerIP1", broker.client_endpoint()));
+    let proxy = config.proxy.iter().map(|proxy| ("remotingAccessAddr", proxy.remoting_access.clone()));
+    match brokers.chain(proxy).find(|(_, endpoint)| !endpoint.is_empty() && !is_own(endpoint)) {
+        Some((key, endpoint)) => Err(Error::Failed(format!(
+            "the copy would send its clients to {endpoint}, because an included file sets {key}; move that key into the \
+             cluster file"
+        ))),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mqcontainer_config::{HostChoice, HostEnv};
+
+    use super::*;
+
+    const FILE: &str = "[hosts]
+a = { id = 0, address = '10.0.0.1' }
+s = { id = 9, address = '10.1.0.1', standby = true }
+[namesrv]
+hosts = ['a']
+[proxy]
+hosts = ['a']
+include = 'proxy.json'
+[defaults]
+hosts = ['a']
+enableDLegerCommitLog = true
+[[broker]]
+brokerName = 'orders'
+listenPort = 10911
+include = 'orders.conf'
+";
+
+    /// Derives and checks the file of a drill, given the contents of the included files.
+    fn prepare(proxy: &'static str, broker: &'static str) -> Result<(), Error> {
+        let host_env = HostEnv {
+            read: Box::new(move |path| Ok(if path.ends_with("proxy.json") { proxy } else { broker }.into())),
+            var: Box::new(|name| (name == "HOME").then(|| "/home".to_owned())),
+            local_address: [127, 0, 0, 1].into(),
+            current_dir: "/".into(),
+            cores: 1,
+        };
+        let path = Path::new("/cluster.toml");
+        let (config, _) = Config::load_host(path, FILE.as_bytes(), HostChoice::Named("s"), &host_env).unwrap();
+        let drill = DrillSite { address: "127.0.0.5", dir: Path::new("/drill") };
+        let promoted = Site { path, config: &config, host_env: &host_env }.promoted(FILE, path, Some(drill))?;
+        check_advertises_itself(&promoted.config)
+    }
+
+    #[test]
+    fn an_included_file_cannot_lead_the_copy_to_production() {
+        prepare("{}", "").unwrap();
+        for (proxy, broker, key) in [
+            (r#"{"namesrvAddr":"10.0.0.1:9876"}"#, "", "sets namesrvAddr"),
+            (r#"{"remotingAccessAddr":"main.example.com"}"#, "", "sets remotingAccessAddr"),
+            ("{}", "brokerIP1=10.0.0.1", "sets brokerIP1"),
+        ] {
+            let error = prepare(proxy, broker).unwrap_err().to_string();
+            assert!(error.contains(key), "{error}");
+        }
     }
 }

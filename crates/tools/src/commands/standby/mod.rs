@@ -99,6 +99,13 @@ impl Site<'_> {
             let name = &broker.identity.name;
             return Err(Error::Failed(format!("an included file sets dLegerPeers of {name}; remove that key first")));
         }
+        let has_own_namesrvs =
+            |addresses: &[String]| !addresses.is_empty() && addresses != config.container.namesrv_addrs;
+        if config.proxy.as_ref().is_some_and(|proxy| has_own_namesrvs(&proxy.namesrv_addrs)) {
+            return Err(Error::Failed(
+                "an included file sets namesrvAddr of the Proxy; remove that key first".to_owned(),
+            ));
+        }
         Ok(Promoted { text, config })
     }
 
