@@ -109,9 +109,26 @@ impl World {
         self.run_until(FAULTS_UNTIL);
         while let Some(problem) = self.recovery_problem() {
             assert!(self.now < RECOVERY_DEADLINE, "not recovered after the faults healed: {problem}");
+            self.retire_unrelated_replicas();
             self.advance(250);
         }
         self.compare_logs();
+    }
+
+    /// With `ASYNC_FLUSH`, a power failure can erase the whole log of a young group. A replica that is then restored
+    /// with that log shares no epoch with the others, and rightly waits for an operator, who takes it away.
+    fn retire_unrelated_replicas(&mut self) {
+        let is_unrelated = |broker: &usize| {
+            let member = &self.members[*broker];
+            member.running.as_ref().filter(|running| running.has_diverged()).is_some_and(|diverged| {
+                let others = self.running_brokers(member.group).filter(|(other, _)| other != broker);
+                let mut epochs = others.flat_map(|(_, other)| other.log.epochs.list());
+                !epochs.any(|epoch| diverged.log.epochs.list().contains(epoch))
+            })
+        };
+        if !self.mode.scenario.is_sync_flush {
+            self.stop(Vec::from_iter((0..self.members.len()).filter(is_unrelated)));
+        }
     }
 }
 
