@@ -121,6 +121,7 @@ impl Broker {
         (self.is_standalone, self.is_only_broker) = (running.is_standalone, running.is_only_broker);
         self.update_constraints.clone_from(&running.update_constraints);
         self.listed_replicas.clone_from(&running.listed_replicas);
+        self.listed_learners.clone_from(&running.listed_learners);
         self.inherit_peer_history(running);
         for change in changes {
             let problem = match change.key {

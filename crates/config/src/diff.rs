@@ -206,6 +206,7 @@ impl Broker {
         new.keep_ports_and_check_addresses(self, &mut [], &mut errors);
         new.peer_history.from_file.extend(&file.peer_history.from_file);
         new.listed_replicas.clone_from(&file.listed_replicas);
+        new.listed_learners.clone_from(&file.listed_learners);
         new.is_only_broker = file.is_only_broker;
         new.update_constraints.shares_file = file.update_constraints.shares_file;
         errors.into_result(Some(new))

@@ -227,8 +227,11 @@ pub(super) fn build(
             let broker = build_broker(source, &defaults, &archive, host_env, diagnostics)?;
             declarations.insert(&broker.identity, source.declaration());
             let (is_standalone, is_only_broker) = (document.standalone_broker.is_some(), sources.len() == 1);
-            let listed_replicas = document.listed_replicas.get(&broker.identity.name).cloned().unwrap_or_default();
-            Some(Broker { listed_replicas, is_standalone, is_only_broker, ..broker })
+            let listed = || document.listed_replicas.get(&broker.identity.name).into_iter().flatten();
+            let is_learner = |id: i64| broker.dledger.iter().flat_map(|it| &it.learners).any(|it| i64::from(*it) == id);
+            let listed_replicas = listed().map(|(_, address)| address.clone()).collect();
+            let listed_learners = listed().filter(|(id, _)| is_learner(*id)).map(|(_, it)| it.clone()).collect();
+            Some(Broker { listed_replicas, listed_learners, is_standalone, is_only_broker, ..broker })
         })
         .collect();
     let (container, namesrv) = process?;

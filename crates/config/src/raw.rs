@@ -121,8 +121,8 @@ pub struct Document {
     pub(crate) cluster_host: Option<ClusterHost>,
     /// The names of all hosts of that file.
     pub(crate) listed_hosts: Vec<mqcontainer_protocol::body::hosts::ListedHost>,
-    /// The addresses of the replicas that a cluster file places on the other hosts, by broker name.
-    pub(crate) listed_replicas: std::collections::BTreeMap<String, Vec<String>>,
+    /// The host ids and addresses of the replicas that a cluster file places on the other hosts, by broker name.
+    pub(crate) listed_replicas: std::collections::BTreeMap<String, Vec<(i64, String)>>,
     /// `[container]`.
     pub container: Option<RawTable>,
     /// `[http]`.

@@ -21,6 +21,8 @@ pub struct Applicant {
     pub is_empty: bool,
     /// The addresses of the other replicas, if a cluster file lists them.
     pub listed: Vec<String>,
+    /// Those of them that are learners.
+    learners: Vec<String>,
     is_learner: bool,
     /// The number of DLedger voters or Controllers, or 0 if the configuration names no other replica.
     electors: usize,
@@ -80,16 +82,37 @@ impl Applicant {
         let listed = config.listed_replicas.clone();
         let has_others = config.dledger.is_some() || !listed.is_empty();
         let electors = if has_others { electors(config).len() } else { 0 };
-        Applicant { file, is_empty, listed, is_learner: is_learner(config), electors }
+        Applicant {
+            file,
+            is_empty,
+            listed,
+            learners: config.listed_learners.clone(),
+            is_learner: is_learner(config),
+            electors,
+        }
     }
 
     /// Decides from the `reports` of the replicas that have responded.
     #[must_use]
     pub fn decide(&self, reports: &[ReplicaReport]) -> Decision {
         if self.is_empty {
-            return Decision::Adopt(generation_to_adopt(self.file.generation, &self.listed, reports));
+            return Decision::Adopt(self.generation_of_group(reports));
         }
         self.exclusion(reports).map_or(Decision::Join, Decision::StayOut)
+    }
+
+    /// Returns the generation for which a running replica that has never held data gives up its store. A store on which
+    /// a restore began a group stays, because its file may describe that group alone, which it would then found again.
+    #[must_use]
+    pub fn generation_to_switch_to(&self, reports: &[ReplicaReport]) -> Option<Generation> {
+        let wanted = self.generation_of_group(reports);
+        (wanted != self.file.generation && self.file.founded_with.is_none()).then_some(wanted)
+    }
+
+    /// Learners do not count, because one that has another generation may have been promoted for a drill.
+    fn generation_of_group(&self, reports: &[ReplicaReport]) -> Generation {
+        let voters = Vec::from_iter(reports.iter().filter(|report| !self.learners.contains(&report.address)).cloned());
+        generation_to_adopt(self.file.generation, &self.listed, &voters)
     }
 
     fn exclusion(&self, reports: &[ReplicaReport]) -> Option<Exclusion> {
@@ -139,8 +162,7 @@ pub fn rivals(own: Generation, reports: &[ReplicaReport]) -> impl Iterator<Item 
 
 /// Returns the generation for a replica without data: the one of which most of the `listed` replicas have data, then one
 /// with a master, then the newest. If no replica is listed, all count.
-#[must_use]
-pub fn generation_to_adopt(own: Generation, listed: &[String], reports: &[ReplicaReport]) -> Generation {
+fn generation_to_adopt(own: Generation, listed: &[String], reports: &[ReplicaReport]) -> Generation {
     let is_listed = |report: &ReplicaReport| listed.is_empty() || listed.contains(&report.address);
     let candidates = || reports.iter().filter(|report| !report.stage.is_out() && is_listed(report));
     let rank = |generation: Generation| {
@@ -231,5 +253,17 @@ mod tests {
         assert_eq!(decide(&[report("x", new(), Excluded), report("unlisted", new(), Master)]), Decision::Adopt(OLD));
         let with_drill = [report("x", OLD, Joined), report("y", OLD, Joined), report("drill", new(), Master)];
         assert_eq!(generation_to_adopt(new(), &[], &with_drill), OLD);
+    }
+
+    #[test]
+    fn a_drill_and_its_original_keep_their_generations_of_a_name_without_data() {
+        let drill = Applicant { listed: Vec::new(), electors: 1, ..founder() };
+        assert_eq!(drill.generation_to_switch_to(&[report("x", OLD, Asking)]), None);
+
+        let reports = [empty("x"), report("y", new(), Master)];
+        assert_eq!(applicant(OLD.into()).generation_to_switch_to(&reports), Some(new()));
+        let original = Applicant { learners: vec!["y".into()], is_empty: true, ..applicant(OLD.into()) };
+        assert_eq!(original.generation_to_switch_to(&reports), None);
+        assert_eq!(original.decide(&reports), Decision::Adopt(OLD));
     }
 }

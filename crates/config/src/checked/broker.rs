@@ -85,6 +85,9 @@ pub struct Broker {
     /// The addresses of the other replicas, if a cluster file lists them.
     #[doc(hidden)]
     pub listed_replicas: Vec<String>,
+    /// Those of them that the file makes DLedger learners.
+    #[doc(hidden)]
+    pub listed_learners: Vec<String>,
     /// `raft.standbys`: the members of the DLedger group that keep a copy for another site.
     #[doc(hidden)]
     pub standbys: Vec<u32>,
@@ -284,6 +287,7 @@ impl Broker {
             is_standalone: false,
             is_only_broker: false,
             listed_replicas: Vec::new(),
+            listed_learners: Vec::new(),
             standbys: super::dledger::members(&values, "raft.standbys"),
             update_constraints: UpdateConstraints::default(),
             values,

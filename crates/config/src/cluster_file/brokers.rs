@@ -186,9 +186,10 @@ impl Group {
         Some(Group { name, mode, master, replicas, endpoints, advertised_addresses, location })
     }
 
-    pub(super) fn endpoints_except(&self, host: &Host) -> Vec<String> {
+    /// Returns the host id and the address of each other replica.
+    pub(super) fn endpoints_except(&self, host: &Host) -> Vec<(i64, String)> {
         let others = self.replicas.iter().zip(&self.endpoints).filter(|(replica, _)| replica.host != *host);
-        others.map(|(_, endpoint)| endpoint.clone()).collect()
+        others.map(|(replica, endpoint)| (replica.host.id, endpoint.clone())).collect()
     }
 
     pub(super) fn advertised_address_on(&self, host: &Host) -> Option<&String> {

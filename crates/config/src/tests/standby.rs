@@ -48,6 +48,12 @@ fn a_standby_has_a_learner_of_each_broker_and_no_server_for_clients() {
 }
 
 #[test]
+fn a_voter_knows_which_of_the_listed_replicas_are_learners() {
+    assert_eq!(try_on("a", FILE).unwrap().brokers[0].listed_learners, ["10.1.0.1:10911"]);
+    assert!(try_on("s", FILE).unwrap().brokers[0].listed_learners.is_empty());
+}
+
+#[test]
 fn adding_a_standby_needs_no_restart() {
     let without = FILE.replace("s = { id = 9, address = '10.1.0.1', standby = true }", "").replace(", 's'", "");
     let before = try_on("a", &without.replace("on.s.bindAddress = '10.1.0.1'", "")).unwrap();

@@ -13,7 +13,7 @@ use mqcontainer_env::Disk;
 use mqcontainer_protocol::generation::{Generation, ReplicaReport, Stage};
 use mqcontainer_protocol::ids::Millis;
 use mqcontainer_quorum::founding::pause_after;
-use mqcontainer_quorum::generation::{ASK_TIMEOUT, Applicant, Decision, Exclusion, generation_to_adopt, rivals};
+use mqcontainer_quorum::generation::{ASK_TIMEOUT, Applicant, Decision, Exclusion, rivals};
 use mqcontainer_replication::generation_file::{self, GenerationFile};
 use mqcontainer_store::{Error, Progress};
 
@@ -154,7 +154,7 @@ fn read_applicant(disk: &dyn Disk, config: &Broker) -> Result<Applicant, Error> 
     };
     let has_log =
         || disk.exists(&config.epoch_file()) || holds_messages(disk, &store.commit_log, &store.consume_queue());
-    Ok(Applicant::new(config, file, is_resyncing || !has_log()))
+    Ok(Applicant::new(config, file, is_resyncing || file.founded_with.is_none() && !has_log()))
 }
 
 fn own_report(config: &Broker, applicant: &Applicant, stage: Stage) -> ReplicaReport {
@@ -176,8 +176,11 @@ async fn watch(shared: &Arc<Shared>, config: &Arc<Broker>, responder: &Responder
         let reports = ask_replicas(asking, responder.take_addresses(), /* ends_at_own_master */ false).await;
         responder.remember(&reports);
         let state = broker.founding_fields().await?;
-        let wanted = generation_to_adopt(own, &config.listed_replicas, &reports);
-        if !state.has_held_data && wanted != own {
+        if !state.has_held_data
+            && reports.iter().any(|report| report.generation != own)
+            && let Ok(applicant) = on_store(shared, config, read_applicant).await
+            && let Some(wanted) = applicant.generation_to_switch_to(&reports)
+        {
             return Some(match on_store(shared, config, generation_file::request_resync).await {
                 Ok(()) => format!("this replica has no data, and restarts to join generation {wanted} of its name"),
                 Err(reason) => reason,
