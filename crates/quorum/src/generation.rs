@@ -144,7 +144,8 @@ impl Applicant {
         let own = self.file.generation;
         let has_old_group_yielded = reports.iter().any(|report| report.stage == Stage::Superseded);
         let are_all_empty = !reports.is_empty() && rivals(own, reports).next().is_none();
-        reports.iter().any(|report| report.generation == own && report.has_data)
+        // A running replica of a name without topics reports no data.
+        reports.iter().any(|report| report.generation == own && (report.has_data || report.stage == Stage::Master))
             || !self.is_learner && (has_old_group_yielded || are_all_empty)
     }
 }
@@ -265,5 +266,13 @@ mod tests {
         let original = Applicant { learners: vec!["y".into()], is_empty: true, ..applicant(OLD.into()) };
         assert_eq!(original.generation_to_switch_to(&reports), None);
         assert_eq!(original.decide(&reports), Decision::Adopt(OLD));
+    }
+
+    #[test]
+    fn a_restored_learner_joins_the_master_of_a_name_without_data() {
+        let learner = Applicant { is_learner: true, ..founder() };
+        let unused = |stage| ReplicaReport { has_data: false, ..report("x", new(), stage) };
+        assert_eq!(learner.exclusion(&[unused(Joined)]), Some(Exclusion::UnconfirmedFile));
+        assert_eq!(learner.exclusion(&[unused(Master)]), None);
     }
 }
