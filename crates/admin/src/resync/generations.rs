@@ -24,7 +24,7 @@ impl LogSurvey {
     /// Plans that the replicas of all other generations join the subject's.
     pub(super) fn keep_generation(&self) -> Result<Plan, Error> {
         let kept = &self.subject;
-        if kept.place.is_out && kept.place.is_learner {
+        if !can_be_kept(kept) {
             return Err(Error::Unavailable(format!(
                 "{} is a learner in its file, so it cannot serve its log; name another replica of its group, or start \
                  it with a file in which it can be elected",
@@ -34,7 +34,8 @@ impl LogSurvey {
         let (same, mut resynced): (Vec<_>, Vec<_>) =
             self.others.iter().cloned().partition(|other| other.generation == kept.generation);
         resynced.sort_by_key(|replica| replica.standing != Standing::Master);
-        if let Some(used) = resynced.iter().find(|replica| kept.is_unused && !replica.is_unused) {
+        if let Some(used) = resynced.iter().find(|replica| kept.is_unused && !replica.is_unused && can_be_kept(replica))
+        {
             return Err(Error::Unavailable(format!(
                 "{} has never held data, but {1} has; to keep that data, use --keep {1}",
                 kept.address, used.address
@@ -48,6 +49,11 @@ impl LogSurvey {
         let chosen_generation = Some(ChosenGeneration { excluded, may_be_refused });
         Ok(Plan { kept: kept.clone(), resynced, replaces_group_log: true, only_if_unused: false, chosen_generation })
     }
+}
+
+/// A learner that stays out has no voter of its generation.
+fn can_be_kept(replica: &LogStanding) -> bool {
+    !(replica.place.is_out && replica.place.is_learner)
 }
 
 /// An empty replica whose file describes a group of its own would found that group again, and perhaps in the generation
@@ -121,5 +127,14 @@ mod tests {
         let mut drill = replica("d", Generation::FIRST.next(7), "abc", true);
         drill.place.is_learner = true;
         assert!(survey(drill, &[replica("a", Generation::FIRST, "abc", false)]).keep_subject().is_err());
+    }
+
+    #[test]
+    fn a_drill_can_end_for_a_name_without_data() {
+        let unused = LogStanding { is_unused: true, ..replica("a", Generation::FIRST, "abc", false) };
+        let mut drill = replica("d", Generation::FIRST.next(7), "abc", true);
+        assert!(survey(unused.clone(), &[drill.clone()]).keep_subject().is_err());
+        drill.place.is_learner = true;
+        assert_eq!(resynced(&survey(unused, &[drill]).keep_subject().unwrap()), "d");
     }
 }
