@@ -196,10 +196,12 @@ impl LifecycleTask {
         let mut generation = Generation::FIRST;
         if let Some(responder) = responder {
             let former = responder.generation();
+            // Admission may quarantine the saved membership with the store.
+            let with_saved_peers = peers::with_effective_peers(&self.shared.env, &self.config).await;
             self.await_admission(responder, progress).await?;
             generation = responder.generation();
             if generation == former {
-                self.config = peers::with_effective_peers(&self.shared.env, &self.config).await;
+                self.config = with_saved_peers;
             }
         }
         let listener = self.bind_ha_port().map_err(|error| StopReason::Failed(error.reason()))?;
