@@ -183,12 +183,29 @@ fn a_secured_standby_has_the_users_and_takes_a_new_file_elsewhere() {
     assert!(cluster.shell().ok("user list").contains("billing"));
 }
 
+/// Waits until one of `hosts` is the master, and sends a consumer of `g` that has read a lost message back to offset 1.
+fn await_rewind_by(cluster: &Cluster, hosts: &[&str], runtime: &Runtime) {
+    let client = TestClient::new();
+    let rewinds = |name: &&str| {
+        let pull = with_fields(pull_command("t", QueueOffset(2)), &[("consumerGroup", "g")]);
+        runtime.block_on(client.call_any_code(&cluster.host(name).broker("a"), pull)).is_ok_and(|response| {
+            (response.code, response.ext.get("nextBeginOffset")) == (response::PULL_OFFSET_MOVED, Some("1"))
+        })
+    };
+    until("the consumer is sent back", || hosts.iter().any(rewinds));
+}
+
 #[test]
 fn the_promoted_site_grows_and_the_old_site_takes_over_again_without_loss() {
     let mut cluster = start_with_standby();
     let shell = cluster.shell();
     let former_file = fs::read(cluster.host("b").file.path()).unwrap();
+    let runtime = Runtime::new().unwrap();
+    let _context = runtime.enter();
+    let (client, standby) = (TestClient::new(), cluster.host("s").broker("a"));
     send(&shell, &["first"]);
+    runtime.block_on(commit_offset(&client, &master(&cluster), 1)).unwrap();
+    until("the offset is copied", || runtime.block_on(committed_offset(&client, &standby)).is_ok_and(|it| it == 1));
     cluster.await_complete_standby();
     cluster.host_mut("s").stop();
     send(&shell, &["lost"]);
@@ -216,10 +233,24 @@ fn the_promoted_site_grows_and_the_old_site_takes_over_again_without_loss() {
     ["t", "u"].into_iter().for_each(|name| cluster.host_mut(name).start());
     cluster.await_health(3);
 
+    // The added hosts take over, first with what they have fetched and then with what they have saved.
+    for name in ["t", "u"] {
+        let offsets = cluster.host(name).store("a").join("config/consumerOffset.json");
+        until("the promotion is copied", || fs::read_to_string(&offsets).is_ok_and(|it| it.contains("promotion")));
+    }
+    cluster.host_mut("s").kill();
+    await_rewind_by(&cluster, &["t", "u"], &runtime);
+    ["t", "u"].into_iter().for_each(|name| cluster.host_mut(name).kill());
+    ["t", "u"].into_iter().for_each(|name| cluster.host_mut(name).start());
+    await_rewind_by(&cluster, &["t", "u"], &runtime);
+    cluster.host_mut("s").start();
+    cluster.await_health(3);
+
     cluster.rejoin_as_standby("a", 0, "127.0.0.1");
     send(&shell, &["third"]);
     cluster.switch_to_standby("a", &["s", "t", "u"]);
     cluster.await_health(1);
+    await_rewind_by(&cluster, &["a"], &runtime);
     send(&shell, &["fourth"]);
     shell.await_messages("t", 4);
     assert_eq!(read(&shell), ["first", "second", "third", "fourth"]);

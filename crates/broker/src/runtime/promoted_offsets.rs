@@ -2,6 +2,7 @@
 //! because only the broker knows them, once it has replayed its log.
 
 use std::io::ErrorKind;
+use std::sync::Arc;
 
 use mqcontainer_env::Disk;
 use mqcontainer_store::file_names::PROMOTED_OFFSETS;
@@ -13,13 +14,24 @@ use crate::engine::core::Core;
 use crate::tables::metadata::persistence::MetadataFile;
 use crate::tables::offsets::promotion::PromotionFile;
 
-/// Loads the file, if there is one. An empty or corrupt file gets the current offsets, which can only repeat messages.
+/// Loads the file. Only the promoted host has it, and the other replicas use the copy in their consumer offsets.
 pub(super) fn load(core: &mut Core, disk: &dyn Disk) -> Result<(), StartError> {
+    if let Some(file) = read_or_fill(core, disk)? {
+        core.consumer_state.offsets.set_promotion(&Arc::new(file));
+    }
+    if let Some(file) = core.consumer_state.offsets.promotion() {
+        core.consumer_state.promoted = file.as_ref().into();
+    }
+    Ok(())
+}
+
+/// An empty or corrupt file gets the current offsets, which can only repeat messages.
+fn read_or_fill(core: &Core, disk: &dyn Disk) -> Result<Option<PromotionFile>, StartError> {
     let store = &core.context.config.store;
     let path = store.config_dir().join(PROMOTED_OFFSETS);
     let content = match disk.read(&path) {
         Ok(content) => content,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(unreadable_error(&store.config_dir(), MetadataFile::offsets(store), &error)),
     };
     let file = if let Some(file) = PromotionFile::from_json(&content) {
@@ -30,6 +42,5 @@ pub(super) fn load(core: &mut Core, disk: &dyn Disk) -> Result<(), StartError> {
         replace_using_reserve(disk, store, &path, &file.to_json())?;
         file
     };
-    core.consumer_state.promoted = file.into();
-    Ok(())
+    Ok(Some(file))
 }

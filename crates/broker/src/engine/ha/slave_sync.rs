@@ -78,6 +78,13 @@ impl Core {
                 if self.consumer_state.offsets.is_missing_rewinds_from(&offsets) {
                     self.responses.metadata_writes.request_write(offsets_file);
                 }
+                // This never changes, so even a table that is too old to be adopted can supply it.
+                if let Some(promotion) = offsets.promotion()
+                    && self.consumer_state.offsets.set_promotion(promotion)
+                {
+                    self.consumer_state.promoted = promotion.as_ref().into();
+                    self.responses.metadata_writes.request_write(offsets_file);
+                }
                 let is_adopted = !self.consumer_state.offsets.is_ahead_in_log_of(&offsets);
                 run_or_offload_drop(self.consumer_state.offsets.sync_from_master(*offsets), actions);
                 (Table::ConsumerOffsets, offsets_file, is_adopted)

@@ -2,7 +2,9 @@
 //!
 //! In a DLedger group, offset changes are also written to the commit log, as offset records.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use mqcontainer_protocol::body::data_version::DataVersion;
 use mqcontainer_protocol::body::oversized::BODY_BYTES_MAX;
@@ -12,6 +14,7 @@ use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::pair_table::OffsetsByTopicGroup;
+use super::promotion::PromotionFile;
 use super::rewinds::Rewinds;
 use super::{ConsumerOffsets, OffsetTable, QueueOffsets, TopicGroup, entries};
 
@@ -21,7 +24,7 @@ const LMQ_QUEUE: QueueId = QueueId(0);
 /// The file's content. `Q` holds the offsets of one `topic@group` by queue id.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct OffsetsFile<Q> {
+struct OffsetsFile<'a, Q> {
     #[serde(default)]
     data_version: DataVersion,
     /// Required: Java writes this field even when it is empty, so JSON without it is not an offsets file.
@@ -41,6 +44,9 @@ struct OffsetsFile<Q> {
     /// which its offsets were last rewound (moved back) or deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rewinds: Option<BTreeMap<String, i64>>,
+    /// An mqcontainer extension in a group that began with the promotion of a standby.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    promotion: Option<Cow<'a, PromotionFile>>,
 }
 
 /// Serializes offsets as `{"queue":offset}` without copying them.
@@ -73,7 +79,7 @@ impl ConsumerOffsets {
     /// # Errors
     /// Fails if the content is not JSON in that format.
     pub fn from_json(content: &[u8]) -> Result<ConsumerOffsets, json::JsonError> {
-        let mut file: OffsetsFile<BTreeMap<String, i64>> = json::from_java(content)?;
+        let mut file: OffsetsFile<'_, BTreeMap<String, i64>> = json::from_java(content)?;
         for (key, offset) in file.lmq_offset_table {
             file.offset_table.entry(key).or_default().insert(LMQ_QUEUE.to_string(), offset);
         }
@@ -84,6 +90,7 @@ impl ConsumerOffsets {
             rewinds: Rewinds::from_file(file.rewinds.unwrap_or_default()),
             version: file.data_version,
             log_position: file.log_position.map(PhysicalOffset),
+            promotion: file.promotion.map(|promotion| Arc::new(promotion.into_owned())),
             ..ConsumerOffsets::default()
         })
     }
@@ -131,6 +138,7 @@ impl ConsumerOffsets {
             log_position: self.log_position.map(|position| position.0),
             pull_offset_table: serializable_view(pulled),
             rewinds: self.log_position.is_none().then(|| self.rewinds.to_file()),
+            promotion: self.promotion.as_deref().map(Cow::Borrowed),
         })
     }
 

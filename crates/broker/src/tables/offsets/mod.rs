@@ -44,6 +44,7 @@ use mqcontainer_store::LITE_DELETIONS_QUEUE;
 
 use crate::basics::change_counter::ChangeCounter;
 use pair_table::OffsetsByTopicGroup;
+use promotion::PromotionFile;
 use rewinds::Rewinds;
 use unlogged::UnloggedEntries;
 
@@ -138,6 +139,8 @@ pub struct ConsumerOffsets {
     /// The number of times that appending an offset record has left no change unlogged. Each increment means that all
     /// earlier changes are in the commit log.
     fully_logged_count: u64,
+    /// The state at the promotion of a standby, which is saved and replicated with this table.
+    promotion: Option<Arc<PromotionFile>>,
 }
 
 /// Number of commits after which the data version advances (Java: `consumerOffsetUpdateVersionStep`).
@@ -178,6 +181,7 @@ impl ConsumerOffsets {
             origin: None,
             unlogged: None,
             fully_logged_count: 0,
+            promotion: self.promotion.clone(),
             ..*self
         }
     }

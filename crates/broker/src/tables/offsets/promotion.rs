@@ -7,12 +7,15 @@
 //!
 //! The offsets at the promotion are kept in a file that never changes. A committed offset above them proves that the
 //! group has returned, so a restart neither forgets a group that is still away nor rewinds one that has moved on.
+//! The table of consumer offsets carries a copy, so slave sync takes it to the replicas that join later. They do not
+//! learn which groups have pulled since, and so can only send a group back once more.
 //!
 //! A broadcasting consumer has no saved offset, and neither has a group whose commits the copy lacks. These are sent back
 //! to the end that the queue had at the promotion. They look like consumers that have started since, which then repeat
 //! messages, so this rule applies only for [`WATCH_MILLIS`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use mqcontainer_protocol::body::queue_ends::QueueEnds;
 use mqcontainer_protocol::ids::{Millis, QueueId, QueueOffset};
@@ -55,7 +58,7 @@ impl Watch {
 }
 
 /// The content of `promotedOffsets.json`.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PromotionFile {
     started_at: i64,
@@ -64,7 +67,17 @@ pub(crate) struct PromotionFile {
 }
 
 impl PromotionFile {
-    pub(crate) fn new(now: Millis, offsets: &ConsumerOffsets, queue_ends: QueueEnds) -> PromotionFile {
+    /// A group that has been away since an earlier promotion is still at its saved offset, so it stays protected. For
+    /// the consumers without one, the earlier ends apply if their watch has not ended.
+    pub(crate) fn new(now: Millis, offsets: &ConsumerOffsets, mut queue_ends: QueueEnds) -> PromotionFile {
+        if let Some(earlier) = offsets.promotion().filter(|earlier| now < earlier.watched_until()) {
+            for (topic, ends) in &mut queue_ends.ends {
+                let earlier_ends = earlier.queue_ends.ends.get(topic);
+                for (queue, end) in ends {
+                    *end = earlier_ends.and_then(|ends| ends.get(queue)).map_or(0, |earlier| *earlier.min(end));
+                }
+            }
+        }
         let table: OffsetTable = offsets.iter().map(|(pair, queues)| (pair.clone(), queues.clone())).collect();
         PromotionFile { started_at: now.0, offset_table: table_to_file(&table), queue_ends }
     }
@@ -76,12 +89,35 @@ impl PromotionFile {
     pub(crate) fn to_json(&self) -> Vec<u8> {
         json::to_java(self)
     }
+
+    fn watched_until(&self) -> Millis {
+        Millis(self.started_at).plus(WATCH_MILLIS)
+    }
 }
 
-impl From<PromotionFile> for PromotedOffsets {
-    fn from(PromotionFile { started_at, offset_table, queue_ends }: PromotionFile) -> PromotedOffsets {
-        let watch = Watch { until: Millis(started_at).plus(WATCH_MILLIS), queue_ends, returned: BTreeSet::new() };
-        PromotedOffsets { watch: Some(watch), ..PromotedOffsets::awaiting(table_from_file(offset_table).iter()) }
+impl ConsumerOffsets {
+    /// Returns the state at the group's last promotion.
+    pub(crate) fn promotion(&self) -> Option<&Arc<PromotionFile>> {
+        self.promotion.as_ref()
+    }
+
+    /// Makes this table carry `file`. Returns `false` if it has that promotion already.
+    pub(crate) fn set_promotion(&mut self, file: &Arc<PromotionFile>) -> bool {
+        let is_new = self.promotion().is_none_or(|known| known.started_at != file.started_at);
+        if is_new {
+            self.promotion = Some(Arc::clone(file));
+            self.changes.record_change();
+        }
+        is_new
+    }
+}
+
+impl From<&PromotionFile> for PromotedOffsets {
+    fn from(file: &PromotionFile) -> PromotedOffsets {
+        let watch =
+            Watch { until: file.watched_until(), queue_ends: file.queue_ends.clone(), returned: BTreeSet::new() };
+        let at_promotion = table_from_file(file.offset_table.clone());
+        PromotedOffsets { watch: Some(watch), ..PromotedOffsets::awaiting(at_promotion.iter()) }
     }
 }
 
@@ -191,9 +227,28 @@ mod tests {
 
     /// Returns the state after a start with a file in which the queue ends at 12, and `g` is at 10.
     fn started() -> PromotedOffsets {
-        let queue_ends = QueueEnds { ends: [("t".to_owned(), [(0, 12)].into())].into(), position: 0 };
-        let content = PromotionFile::new(Millis(0), &committed(10), queue_ends).to_json();
-        PromotionFile::from_json(&content).unwrap().into()
+        let content = PromotionFile::new(Millis(0), &committed(10), ending_at(12)).to_json();
+        PromotedOffsets::from(&PromotionFile::from_json(&content).unwrap())
+    }
+
+    fn ending_at(end: i64) -> QueueEnds {
+        QueueEnds { ends: [("t".to_owned(), [(0, end)].into())].into(), position: 0 }
+    }
+
+    #[test]
+    fn a_copy_of_the_offsets_has_the_promotion_until_the_next_one() {
+        let (mut master, first) =
+            (committed(10), Arc::new(PromotionFile::new(Millis(0), &committed(10), ending_at(12))));
+        assert_eq!([(); 2].map(|()| master.set_promotion(&first)), [true, false]);
+        let mut copy = ConsumerOffsets::from_json(&master.snapshot().to_response_body()).unwrap();
+        assert_eq!(copy.promotion(), Some(&first));
+
+        for (now, end, expected) in [(1, 20, 12), (2, 5, 5), (WATCH_MILLIS, 20, 20)] {
+            let second = PromotedOffsets::from(&PromotionFile::new(Millis(now), &copy, ending_at(end)));
+            let corrections = ["g", "new"].map(|group| second.correction(&copy, &key(group), QueueOffset(25)));
+            assert_eq!(corrections, [Some(QueueOffset(10)), Some(QueueOffset(expected))], "{now}");
+        }
+        assert!(copy.set_promotion(&Arc::new(PromotionFile::new(Millis(1), &master, ending_at(20)))));
     }
 
     #[test]

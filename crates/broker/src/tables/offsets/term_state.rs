@@ -65,6 +65,7 @@ impl ConsumerOffsets {
             lacks_rewind_records: _,
             version: _,
             log_position: _,
+            promotion: _,
             // These are local to the replica.
             master_offsets_at_last_sync: _,
             origin: _,
