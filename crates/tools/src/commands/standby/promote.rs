@@ -178,7 +178,7 @@ async fn check_main_site(site: &Site<'_>, admin: &AdminClient, out: &mut Output)
     let own = site.host()?;
     let others = site.config.listed_hosts.iter().filter(|host| host.name != own);
     let (replicas, failures) = main_site::ask(admin, others).await;
-    // Only the operator can tell a lost host from a failure of DNS, TLS or the link.
+    // Only the operator can tell a lost host from a failure of DNS or the link.
     for (host, reason) in failures {
         out.note(format_args!("warning: make sure that host {host} has stopped, because it cannot be asked: {reason}"));
     }
