@@ -229,8 +229,9 @@ pub(super) fn build(
             let (is_standalone, is_only_broker) = (document.standalone_broker.is_some(), sources.len() == 1);
             let listed = || document.listed_replicas.get(&broker.identity.name).into_iter().flatten();
             let is_learner = |id: i64| broker.dledger.iter().flat_map(|it| &it.learners).any(|it| i64::from(*it) == id);
-            let listed_replicas = listed().map(|(_, address)| address.clone()).collect();
-            let listed_learners = listed().filter(|(id, _)| is_learner(*id)).map(|(_, it)| it.clone()).collect();
+            let listed_replicas = listed().map(|it| it.address.clone()).collect();
+            let learners = listed().filter(|it| it.is_async_learner || is_learner(it.host_id));
+            let listed_learners = learners.map(|it| it.address.clone()).collect();
             Some(Broker { listed_replicas, listed_learners, is_standalone, is_only_broker, ..broker })
         })
         .collect();

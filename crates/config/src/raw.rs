@@ -112,6 +112,15 @@ impl RawTable {
     }
 }
 
+/// A replica that a cluster file places on another host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ListedReplica {
+    pub host_id: i64,
+    /// The address for requests.
+    pub address: String,
+    pub is_async_learner: bool,
+}
+
 /// The tables of `container.toml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Document {
@@ -121,8 +130,8 @@ pub struct Document {
     pub(crate) cluster_host: Option<ClusterHost>,
     /// The names of all hosts of that file.
     pub(crate) listed_hosts: Vec<mqcontainer_protocol::body::hosts::ListedHost>,
-    /// The host ids and addresses of the replicas that a cluster file places on the other hosts, by broker name.
-    pub(crate) listed_replicas: std::collections::BTreeMap<String, Vec<(i64, String)>>,
+    /// The replicas that a cluster file places on the other hosts, by broker name.
+    pub(crate) listed_replicas: std::collections::BTreeMap<String, Vec<ListedReplica>>,
     /// `[container]`.
     pub container: Option<RawTable>,
     /// `[http]`.

@@ -85,7 +85,7 @@ pub struct Broker {
     /// The addresses of the other replicas, if a cluster file lists them.
     #[doc(hidden)]
     pub listed_replicas: Vec<String>,
-    /// Those of them that the file makes DLedger learners.
+    /// Those of them that the file makes learners, in DLedger or Controller mode.
     #[doc(hidden)]
     pub listed_learners: Vec<String>,
     /// `raft.standbys`: the members of the DLedger group that keep a copy for another site.

@@ -10,7 +10,7 @@ use crate::error::{Errors, SourceLocation};
 use crate::host_env::HostEnv;
 use crate::keys::{Kind, Section};
 use crate::load::{INCLUDE, read_conf, resolve_relative_to};
-use crate::raw::{RawEntry, RawTable, RawValue};
+use crate::raw::{ListedReplica, RawEntry, RawTable, RawValue};
 use crate::values::Value;
 
 /// The default of a broker's `listenPort`.
@@ -49,8 +49,8 @@ pub(super) struct Group {
     /// The host of the master, if the file chooses it.
     pub master: Option<String>,
     pub replicas: Vec<Placed>,
-    /// The address for requests of each of `replicas`.
-    endpoints: Vec<String>,
+    /// What the other hosts know of each of `replicas`.
+    listings: Vec<ListedReplica>,
     /// The address under which each of `replicas` registers.
     advertised_addresses: Vec<String>,
     location: SourceLocation,
@@ -96,6 +96,12 @@ impl Replica {
     /// Returns the address for requests. Invalid keys are reported when the broker is built.
     fn endpoint(&self) -> String {
         self.placed.host.endpoint(self.port())
+    }
+
+    fn listing(&self, mode: Mode) -> ListedReplica {
+        let is_async_learner =
+            mode == Mode::Controller && self.value("asyncLearner", &mut Errors::default()) == Some(Value::Bool(true));
+        ListedReplica { host_id: self.placed.host.id, address: self.endpoint(), is_async_learner }
     }
 
     fn advertised_address(&self) -> String {
@@ -180,16 +186,16 @@ impl Group {
             }
             _ => None,
         };
-        let endpoints = replicas.iter().map(Replica::endpoint).collect();
+        let listings = replicas.iter().map(|replica| replica.listing(mode)).collect();
         let advertised_addresses = replicas.iter().map(Replica::advertised_address).collect();
         let replicas = replicas.into_iter().map(|replica| replica.placed).collect();
-        Some(Group { name, mode, master, replicas, endpoints, advertised_addresses, location })
+        Some(Group { name, mode, master, replicas, listings, advertised_addresses, location })
     }
 
-    /// Returns the host id and the address of each other replica.
-    pub(super) fn endpoints_except(&self, host: &Host) -> Vec<(i64, String)> {
-        let others = self.replicas.iter().zip(&self.endpoints).filter(|(replica, _)| replica.host != *host);
-        others.map(|(replica, endpoint)| (replica.host.id, endpoint.clone())).collect()
+    /// Returns the replicas on the other hosts.
+    pub(super) fn listings_except(&self, host: &Host) -> Vec<ListedReplica> {
+        let others = self.replicas.iter().zip(&self.listings).filter(|(replica, _)| replica.host != *host);
+        others.map(|(_, listing)| listing.clone()).collect()
     }
 
     pub(super) fn advertised_address_on(&self, host: &Host) -> Option<&String> {

@@ -177,7 +177,7 @@ impl ClusterFile {
             listed_replicas: self
                 .groups
                 .iter()
-                .map(|group| (group.name.clone(), group.endpoints_except(host)))
+                .map(|group| (group.name.clone(), group.listings_except(host)))
                 .collect(),
             ..Document::default()
         };

@@ -54,6 +54,19 @@ fn a_voter_knows_which_of_the_listed_replicas_are_learners() {
 }
 
 #[test]
+fn an_async_learner_is_listed_as_a_learner() {
+    let file = FILE
+        .replace(", standby = true", "")
+        .replace("[defaults]\nhosts = ['a', 'b']", "[defaults]\nhosts = ['a', 'b', 's']\non.s.asyncLearner = true");
+    let file = file.replace(
+        "enableDLegerCommitLog = true\npreferredLeaderId = 'n0'",
+        "enableControllerMode = true\ncontrollerAddr = '10.0.0.1:9878'",
+    );
+    assert_eq!(try_on("a", &file).unwrap().brokers[0].listed_learners, ["10.1.0.1:10911"]);
+    assert!(try_on("s", &file).unwrap().brokers[0].listed_learners.is_empty());
+}
+
+#[test]
 fn adding_a_standby_needs_no_restart() {
     let without = FILE.replace("s = { id = 9, address = '10.1.0.1', standby = true }", "").replace(", 's'", "");
     let before = try_on("a", &without.replace("on.s.bindAddress = '10.1.0.1'", "")).unwrap();
