@@ -8,7 +8,7 @@ use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::resync::UNRELATED_LOG_FIELD;
 use mqcontainer_protocol::codes::response;
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::generation::Generation;
+use mqcontainer_protocol::generation::{Generation, REFUSED_FIELD};
 use mqcontainer_protocol::headers::HeaderError;
 use mqcontainer_protocol::headers::incarnation::DuplicateId;
 use mqcontainer_protocol::ids::BrokerId;
@@ -186,6 +186,9 @@ impl Error {
         }
         if let Error::UnrelatedLog(_) = self {
             response.ext.set_text(UNRELATED_LOG_FIELD, "true");
+        }
+        if let Error::OtherGeneration { .. } = self {
+            response.ext.set_text(REFUSED_FIELD, "true");
         }
         response
     }

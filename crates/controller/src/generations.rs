@@ -61,4 +61,14 @@ mod tests {
         assert_eq!(admit(new, 0, request::CONTROLLER_APPLY_BROKER_ID, old), None);
         assert_eq!(admit(new, 1, request::CLEAN_BROKER_DATA, old), Some(Admission::Matching), "tools name none");
     }
+
+    #[test]
+    fn a_refusal_is_marked_and_has_the_advice() {
+        let mut command = Command { code: request::BROKER_HEARTBEAT, ..Command::default() };
+        Generation::FIRST.next(7).encode(&mut command.ext);
+        let groups = Groups::from([("b".to_owned(), Group { master_epoch: 1, ..Group::default() })]);
+        let response = admit(&groups, "b", &command).unwrap_err().to_response();
+        assert!(response.ext.get(mqcontainer_protocol::generation::REFUSED_FIELD).is_some());
+        assert!(response.remark.unwrap().contains("broker forget b"));
+    }
 }

@@ -27,6 +27,9 @@ pub const CALLER_FIELD: &str = "replicaAddress";
 /// The header field in which a replica whose store is not open responds to that request, with a [`ReplicaReport`].
 pub const REPORT_FIELD: &str = "generationReport";
 
+/// The header field that marks a Controller's refusal of a replica's generation. The remark says what to do.
+pub const REFUSED_FIELD: &str = "generationRefused";
+
 /// The version that marks the preamble of a handshake. Earlier releases close the link when they see it.
 const PREAMBLE_VERSION: u16 = 3;
 

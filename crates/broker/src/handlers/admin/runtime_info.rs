@@ -111,7 +111,9 @@ fn add_own_keys(ha: &HaState, context: &BrokerContext, status: &OwnStatus<'_>, t
         table.insert(runtime_key::WAITS_FOR, reason);
     }
     if let Some(replica) = ha.controller_replica() {
-        table.insert(runtime_key::REACHES_CONTROLLER, replica.status().controller.is_some());
+        // A refusal is a response, and `WAITS_FOR` explains it.
+        let is_reached = replica.status().controller.is_some() || replica.generation_refusal().is_some();
+        table.insert(runtime_key::REACHES_CONTROLLER, is_reached);
     }
 }
 

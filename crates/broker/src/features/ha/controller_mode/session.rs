@@ -18,6 +18,7 @@ use mqcontainer_protocol::body::controller::SyncStateSet;
 use mqcontainer_protocol::body::resync::UNRELATED_LOG_FIELD;
 use mqcontainer_protocol::codes::{request as code, response};
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::generation::REFUSED_FIELD;
 use mqcontainer_protocol::headers::controller::{
     ApplyBrokerIdRequest, ControllerMetadata, ElectMasterRequest, GroupName, MasterInfo, NextBrokerIdResponse,
     RegisterReplicaRequest, ReplicaInfoRequest,
@@ -162,6 +163,8 @@ pub(super) struct ControllerSession {
     last_judged_heartbeat_at: Moment,
     /// Whether the leader rejected that heartbeat because the group has another commit log.
     pub has_unrelated_log: bool,
+    /// The index of the Controller that refuses this replica's generation, and its advice.
+    generation_refusal: Option<(usize, String)>,
     /// The reason why the last request failed.
     last_error: Option<String>,
     /// Whether the log has said that an address in `controllerAddr` belongs to another kind of server, or refuses
@@ -212,6 +215,7 @@ impl ControllerSession {
             last_incarnation_report: IncarnationReport::default(),
             last_judged_heartbeat_at: now,
             has_unrelated_log: false,
+            generation_refusal: None,
             last_error: None,
             has_warned_of_misconfiguration: false,
         }
@@ -235,6 +239,22 @@ impl ControllerSession {
 
     pub fn last_error(&self) -> Option<&str> {
         self.last_error.as_deref()
+    }
+
+    pub fn generation_refusal(&self) -> Option<&str> {
+        self.generation_refusal.as_ref().map(|(_, advice)| advice.as_str())
+    }
+
+    /// Keeps a refusal until any Controller accepts the replica, or the one that refused it no longer does so.
+    fn track_generation_refusal(&mut self, controller_index: usize, response: Option<&Command>) {
+        if let Some(refusal) = response.filter(|it| it.ext.get(REFUSED_FIELD).is_some()) {
+            if self.leader.is_none_or(|leader| leader == controller_index) {
+                self.generation_refusal = refusal.remark.clone().map(|advice| (controller_index, advice));
+            }
+        } else {
+            let is_accepted = response.is_some_and(|it| it.code == response::SUCCESS);
+            self.generation_refusal.take_if(|(index, _)| is_accepted || *index == controller_index);
+        }
     }
 
     pub fn set_maintenance(&mut self, now: Moment, is_on: bool) {
@@ -440,6 +460,7 @@ impl ControllerSession {
             self.recipients.broadcast_next();
         }
         self.heartbeat_pending[controller_index] = false;
+        self.track_generation_refusal(controller_index, response.as_ref());
         if response.as_ref().is_some_and(is_unknown_replica) && self.registration == RegistrationStep::Done {
             return self.reapply_for_id(now);
         }
@@ -514,6 +535,12 @@ impl ControllerSession {
         effects: &mut Vec<Effect>,
     ) -> Option<SessionUpdate> {
         self.next_request_at = Some(now.steady);
+        // Controllers name their leader to a replica of the first generation even if they refuse it.
+        let names_leader = request.code == code::CONTROLLER_GET_METADATA_INFO
+            && response.as_ref().is_ok_and(|it| it.code == response::SUCCESS);
+        if !names_leader {
+            self.track_generation_refusal(request.controller_index, response.as_ref().ok());
+        }
         let advice = match response.as_ref().map(|response| response.code) {
             Ok(response::REQUEST_CODE_NOT_SUPPORTED) => Some("it is not a Controller; check controllerAddr"),
             Ok(response::NO_PERMISSION) => Some("it refuses the credentials; check [security]"),
@@ -690,6 +717,28 @@ mod tests {
             let update = respond(&mut session, code::CONTROLLER_GET_REPLICA_INFO, response::SUCCESS, "{}");
             let Some(SessionUpdate::Assigned(assignment)) = update else { panic!("no assignment") };
             assert_eq!(assignment.allows_unclean_election, expected, "{status} {body}");
+        }
+    }
+
+    #[test]
+    fn the_refusal_of_a_generation_is_kept_for_as_long_as_it_holds() {
+        let config = broker_config("/store".as_ref(), "enableControllerMode = true\ncontrollerAddr = \"a:1;b:1\"");
+        let mut session = ControllerSession::new((&config, config.controller_mode.as_ref().unwrap()), None, Moment(0));
+        let remark = Some("advice".to_owned());
+        let mut refusal = Command { code: response::CONTROLLER_INVALID_REQUEST, remark, ..Command::default() };
+        refusal.ext.set_text(REFUSED_FIELD, "true");
+        let (search, register) = (code::CONTROLLER_GET_METADATA_INFO, code::CONTROLLER_REGISTER_BROKER);
+        for (code, controller_index, response, expected) in [
+            (register, 0, Ok(refusal.clone()), Some("advice")),
+            (search, 1, Err("down".to_owned()), Some("advice")),
+            (search, 0, Ok(Command::default()), Some("advice")),
+            (search, 0, Err("down".to_owned()), None),
+            (search, 0, Ok(refusal), Some("advice")),
+            (register, 1, Ok(Command::default()), None),
+        ] {
+            let request = SentRequest { code, controller_index, sent_at: Moment(0) };
+            session.on_request_response(Now::default(), request, response, &mut Vec::new());
+            assert_eq!(session.generation_refusal(), expected, "{code} {controller_index}");
         }
     }
 }

@@ -51,7 +51,11 @@ impl HaState {
 
     /// Describes a log that the Controller rejects: this replica's, or that of one which `status` cannot see.
     pub(super) fn describe_rejected_log(&self, context: &BrokerContext) -> Option<String> {
-        if self.controller_replica()?.has_unrelated_log() {
+        let replica = self.controller_replica()?;
+        if let Some(advice) = replica.generation_refusal() {
+            return Some(format!("has no role: {advice}"));
+        }
+        if replica.has_unrelated_log() {
             return Some(format!("has no role: {}", describe_divergence(context, UNRELATED_LOG)));
         }
         let address = self.links.unlisted_replicas(context.time.steady).next().filter(|_| !self.is_following())?;

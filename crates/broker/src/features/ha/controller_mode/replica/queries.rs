@@ -204,6 +204,11 @@ impl Replica {
         self.session.has_unrelated_log
     }
 
+    /// Returns the advice of a Controller that refuses this replica's generation.
+    pub(crate) fn generation_refusal(&self) -> Option<&str> {
+        self.session.generation_refusal()
+    }
+
     /// Returns whether the Controller has admitted this replica to a group that has no master.
     pub(crate) fn awaits_election(&self) -> bool {
         self.assignment.as_ref().is_some_and(|assignment| assignment.master.is_none())
