@@ -109,7 +109,11 @@ include = 'orders.conf'
     /// Derives and checks the file of a drill, given the contents of the included files.
     fn prepare(proxy: &'static str, broker: &'static str) -> Result<(), Error> {
         let host_env = HostEnv {
-            read: Box::new(move |path| Ok(if path.ends_with("proxy.json") { proxy } else { broker }.into())),
+            read: Box::new(move |path| match path.to_str() {
+                Some("/proxy.json") => Ok(proxy.into()),
+                Some("/orders.conf") => Ok(broker.into()),
+                _ => Err(std::io::ErrorKind::NotFound.into()),
+            }),
             var: Box::new(|name| (name == "HOME").then(|| "/home".to_owned())),
             local_address: [127, 0, 0, 1].into(),
             current_dir: "/".into(),
