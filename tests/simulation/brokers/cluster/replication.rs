@@ -82,7 +82,10 @@ impl Links {
     }
 
     /// Lets the follower judge its open link if the broker has published another upstream.
-    fn notice_upstream(&mut self, upstream: &Upstream) -> Result<(), LinkCloseReason> {
+    fn notice_upstream(&mut self, upstream: &Upstream, bug: Option<Bug>) -> Result<(), LinkCloseReason> {
+        if bug == Some(Bug::AwaitBrokerForever) && !self.follower.is_following() {
+            return Ok(());
+        }
         if self.seen_upstream != *upstream && self.uplink.as_ref().is_some_and(|uplink| uplink.is_welcomed) {
             self.follower.check_published_leader(self.seen_upstream.has_same_log_source(upstream))?;
             self.seen_upstream = upstream.clone();
@@ -228,8 +231,8 @@ impl<M: Mode> Cluster<M> {
                 Err(_) => self.close_uplink(member, None),
             },
             follower::Step::AwaitBroker => {
-                if upstream.term.is_some() && bug != Some(Bug::AwaitBrokerForever) {
-                    links.notice_upstream(upstream)?;
+                if upstream.term.is_some() {
+                    links.notice_upstream(upstream, bug)?;
                 }
                 return Ok(false);
             }
@@ -243,9 +246,10 @@ impl<M: Mode> Cluster<M> {
 
     fn wait_for_leader(&mut self, member: usize, until: Moment) -> Result<bool, LinkCloseReason> {
         let (now, is_inattentive) = (self.clock(member).steady, self.strikes(self.conditions.stale_leader_percent));
+        let bug = self.bug;
         let RunningBroker { links, upstream, .. } = self.running_broker(member);
         if !is_inattentive && links.uplink.is_some() {
-            links.notice_upstream(upstream)?;
+            links.notice_upstream(upstream, bug)?;
         } else if !is_inattentive && !links.seen_upstream.has_same_log_source(upstream) {
             links.seen_upstream = upstream.clone();
             links.follower.on_leader_changed(now);
