@@ -66,6 +66,8 @@ pub enum CommitOffsetSource {
     Unknown,
     /// The directory was last used in DLedger or Controller mode, so its checkpoint holds the commit offset.
     InCheckpoint,
+    /// The directory is the only replica of a new group, which has thereby committed the whole log.
+    EndOfLog,
 }
 
 impl Options {

@@ -157,6 +157,39 @@ fn a_promoted_standby_has_the_pending_work_and_holds_back_consumers_that_were_ah
 }
 
 #[test]
+fn a_commit_that_the_standby_has_not_applied_does_not_end_the_protection() {
+    let (mut cluster, runtime) = (start_with_standby(), Runtime::new().unwrap());
+    let _context = runtime.enter();
+    let (shell, client, standby) = (cluster.shell(), TestClient::new(), cluster.host("s").broker("a"));
+    let commit_and_stop_standby = |cluster: &mut Cluster, offset| {
+        runtime.block_on(commit_offset(&client, &master(cluster), offset)).unwrap();
+        let copied = || runtime.block_on(committed_offset(&client, &standby));
+        until("the offset is copied", || copied().is_ok_and(|it| it == offset));
+        cluster.await_complete_standby();
+        cluster.host_mut("s").stop();
+    };
+    send(&shell, &["0"]);
+    commit_and_stop_standby(&mut cluster, 0);
+    let files = ["checkpoint", "config/consumerOffset.json"].map(|name| cluster.host("s").store("a").join(name));
+    let earlier = files.each_ref().map(|path| fs::read(path).unwrap());
+    cluster.host_mut("s").start();
+    cluster.await_complete_standby();
+    commit_and_stop_standby(&mut cluster, 1);
+    // The log now has the second commit, but the standby does not know that the group has committed that record.
+    files.iter().zip(earlier).for_each(|(path, content)| fs::write(path, content).unwrap());
+
+    MAIN_SITE.into_iter().for_each(|name| cluster.host_mut(name).kill());
+    cluster.host("s").run("standby promote --yes").ok();
+    cluster.host_mut("s").start();
+    cluster.share_file_of("s");
+    cluster.await_health(1);
+    send(&shell, &["1", "2"]);
+    let pull = with_fields(pull_command("t", QueueOffset(2)), &[("consumerGroup", "g")]);
+    let response = runtime.block_on(TestClient::new().call_any_code(&standby, pull)).unwrap();
+    assert_eq!((response.code, response.ext.get("nextBeginOffset")), (response::PULL_OFFSET_MOVED, Some("1")));
+}
+
+#[test]
 fn a_secured_standby_has_the_users_and_takes_a_new_file_elsewhere() {
     let mut cluster = Cluster::builder(Mode::Dledger).hosts(4).secured().settings("hosts.d.standby = true").build();
     cluster.start();

@@ -32,7 +32,7 @@ impl Core {
         tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "now the leader of its group");
         if self.ha.dledger_member().is_some() {
             recreate_topics_from_queues(&mut self.metadata, &self.context, now);
-            // The ends of a promoted standby's queues are known only now.
+            // A standby may have fetched consumer offsets that lie beyond its log.
             if !self.consumer_state.promoted.is_empty() {
                 clamp_offsets_after_power_loss(&mut self.consumer_state, &mut self.ha, &self.context);
             }

@@ -286,6 +286,7 @@ fn commit_offset_source(config: &Broker, disk: &dyn Disk) -> Option<CommitOffset
     let election_state_file =
         config.controller_mode.as_ref().map_or_else(|| raft_state_file(config), |mode| mode.identity_file.clone());
     config.uses_elections().then(|| match disk.exists(&election_state_file) {
+        _ if super::promoted_offsets::is_first_start(config, disk) => CommitOffsetSource::EndOfLog,
         true => CommitOffsetSource::InCheckpoint,
         false => CommitOffsetSource::Unknown,
     })

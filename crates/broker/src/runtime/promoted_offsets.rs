@@ -4,6 +4,7 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
+use mqcontainer_config::Broker;
 use mqcontainer_env::Disk;
 use mqcontainer_store::file_names::PROMOTED_OFFSETS;
 use mqcontainer_store::replace_using_reserve;
@@ -13,6 +14,14 @@ use super::startup::StartError;
 use crate::engine::core::Core;
 use crate::tables::metadata::persistence::MetadataFile;
 use crate::tables::offsets::promotion::PromotionFile;
+
+/// Returns whether a promoted standby starts for the first time, as the only voter. It must then replay its whole log
+/// before it fills the file. Otherwise its election would apply further commits of the former site, and those would pass
+/// for proof that their groups have returned.
+pub(super) fn is_first_start(config: &Broker, disk: &dyn Disk) -> bool {
+    let is_only_voter = config.dledger.as_ref().is_some_and(|group| group.voters().eq([group.me]));
+    is_only_voter && disk.read(&config.store.config_dir().join(PROMOTED_OFFSETS)).is_ok_and(|file| file.is_empty())
+}
 
 /// Loads the file. Only the promoted host has it, and the other replicas use the copy in their consumer offsets.
 pub(super) fn load(core: &mut Core, disk: &dyn Disk) -> Result<(), StartError> {

@@ -134,6 +134,7 @@ pub(crate) fn execute(
     let committed = options.commit_offset_source.map(|source| match source {
         CommitOffsetSource::Unknown => PhysicalOffset(0),
         CommitOffsetSource::InCheckpoint => PhysicalOffset(disk_state.checkpoint.confirm_offset.max(0)),
+        CommitOffsetSource::EndOfLog => PhysicalOffset(i64::MAX),
     });
     let mut recovery = Recovery {
         options,
@@ -177,10 +178,11 @@ pub(crate) fn execute(
     // Dispatch lists these gaps again, unless a repair has closed them by then.
     let is_undispatched_gap = |it: &DamagedRange| it.kind == DamageKind::Gap && it.range.end >= recovery.dispatched;
     log.damage.all().into_iter().filter(is_undispatched_gap).for_each(|gap| log.damage.dismiss(gap.id));
+    let is_all_committed = options.commit_offset_source == Some(CommitOffsetSource::EndOfLog);
     Ok(RecoveredStore {
         end,
         dispatched: recovery.dispatched,
-        committed,
+        committed: if is_all_committed { Some(end) } else { committed },
         newest_time,
         checkpoint: recovery.checkpoint,
         unsynced_files: recovery.unsynced_files,
