@@ -36,7 +36,7 @@ impl Cluster {
         let started = Instant::now();
         let status = loop {
             let status = self.shell().run("status");
-            if status.stdout.contains("stay out with their data") {
+            if ["stay out with their data", "stays out with its data"].iter().all(|text| status.stdout.contains(text)) {
                 break status;
             }
             assert!(started.elapsed() < DEADLINE, "status names no command: {status:#?}");

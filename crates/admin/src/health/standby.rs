@@ -103,7 +103,7 @@ impl AdminClient {
                 .extend(replicas.map(|(name, at)| Broker::new(cluster.clone(), name.clone(), UNKNOWN_ID, at.clone())));
         }
         for report in self.fetch_waiting_replicas(&Vec::from_iter(&absent)).await {
-            let reason = report.statistic::<String>(runtime_key::WAITS_FOR);
+            let reason = report.runtime.as_ref().ok().and_then(|runtime| runtime.0.get(runtime_key::WAITS_FOR));
             health.add_findings(reason.map(|reason| Finding::warning(Subject::Cluster, format!("{report} {reason}"))));
         }
         health.standbys = standbys;

@@ -153,7 +153,7 @@ async fn describe_copy(
         let mut newest = checkpoint.and_then(|checkpoint| checkpoint.newest_store_time()).map(|time| time.0);
         let mut last_contact = None;
         if runs && let Ok(runtime) = container.admin.runtime_info(&replica).await {
-            if let Some(reason) = runtime.get::<String>(runtime_key::WAITS_FOR) {
+            if let Some(reason) = runtime.0.get(runtime_key::WAITS_FOR) {
                 out.note(format_args!("warning: {name} {reason}"));
             }
             // A replica that stays out, as after an interrupted promotion, reports nothing else.
