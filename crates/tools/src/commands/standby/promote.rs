@@ -7,7 +7,7 @@
 //! The command can be repeated after an interruption. Until the file is replaced, all steps run again, and a restored
 //! store does not serve with the former file. After that, the kept file shows that only the restart remains.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -110,7 +110,7 @@ async fn promote(
     )?;
     // The main site may have returned while the question was open.
     if !arguments.yes {
-        check_main_site(site, container.admin, out).await?;
+        refuse_if_serving(&ask_main_site(site, container.admin).await?.0)?;
     }
     prepare_file(arguments.output.is_some().then_some(new_path), site, &former, &promoted)?;
     container.stop_brokers(site, &state.unwrap_or_default()).await?;
@@ -174,17 +174,30 @@ async fn describe_copy(
     Ok(table)
 }
 
-async fn check_main_site(site: &Site<'_>, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+async fn ask_main_site<'a>(
+    site: &Site<'a>,
+    admin: &AdminClient,
+) -> Result<(Vec<main_site::Replica<'a>>, BTreeMap<&'a str, String>), Error> {
     let own = site.host()?;
-    let others = site.config.listed_hosts.iter().filter(|host| host.name != own);
-    let (replicas, failures) = main_site::ask(admin, others).await;
+    Ok(main_site::ask(admin, site.config.listed_hosts.iter().filter(|host| host.name != own)).await)
+}
+
+fn refuse_if_serving(replicas: &[main_site::Replica<'_>]) -> Result<(), Error> {
+    match main_site::obstacle(replicas) {
+        Some(obstacle) => {
+            Err(Error::Failed(format!("the main site still serves: {obstacle}; stop all its hosts first")))
+        }
+        None => Ok(()),
+    }
+}
+
+async fn check_main_site(site: &Site<'_>, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let (replicas, failures) = ask_main_site(site, admin).await?;
     // Only the operator can tell a lost host from a failure of DNS or the link.
     for (host, reason) in failures {
         out.note(format_args!("warning: make sure that host {host} has stopped, because it cannot be asked: {reason}"));
     }
-    if let Some(obstacle) = main_site::obstacle(&replicas) {
-        return Err(Error::Failed(format!("the main site still serves: {obstacle}; stop all its hosts first")));
-    }
+    refuse_if_serving(&replicas)?;
     let survivors = replicas.iter().filter(|it| it.answer == Answer::Follower && !it.host.is_standby);
     for host in BTreeSet::from_iter(survivors.map(|it| &it.host.name)) {
         out.note(format_args!(
