@@ -17,7 +17,7 @@ use mqcontainer_protocol::ids::PhysicalOffset;
 use mqcontainer_protocol::json;
 use mqcontainer_remoting::Request;
 use mqcontainer_replication::generation_file::{GenerationFile, electors, is_learner, request_resync};
-use mqcontainer_store::durable_offset;
+use mqcontainer_store::{Checkpoint, durable_offset};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -167,7 +167,10 @@ impl Responder {
             GenerationFile { superseded_by: None, ..file }.save(disk, config).map_err(|error| error.to_string())?;
             self.news.notify_one();
         }
-        let log_end = durable_offset::load(disk, &durable_offset::path(&config.store)).unwrap_or_default();
+        // The store stays closed, so these saved positions give only a lower bound.
+        let durable = durable_offset::load(disk, &durable_offset::path(&config.store)).unwrap_or_default();
+        let checkpoint = Checkpoint::load(disk, &config.store.checkpoint()).unwrap_or_default();
+        let log_end = durable.max(checkpoint.queues_flushed_up_to).max(PhysicalOffset(checkpoint.confirm_offset));
         Ok(ok_with(json::to_java(&self.standing(log_end))))
     }
 

@@ -65,5 +65,6 @@ async fn address_of(wanted: &str, name: &str, admin: &AdminClient) -> Result<Str
 }
 
 fn describe(replica: &LogStanding) -> String {
-    format!("{} (log end {})", replica.address, replica.log_end)
+    let bound = if replica.place.is_out { "at least " } else { "" };
+    format!("{} (log end {bound}{})", replica.address, replica.log_end)
 }
