@@ -24,13 +24,23 @@ fn describe(name: &str, address: &str, Conflict { generation, rivals }: &Conflic
     let others = rivals.iter().map(|rival| format!("{} (generation {})", rival.address, rival.generation));
     let others = Vec::from_iter(others).join(" and ");
     let (description, next_step) = if rivals.iter().all(|rival| rival.stage.is_out()) {
+        let rejoin = Advice::keep_log_at(name, address);
+        let next_step = if rivals.iter().any(|rival| rival.generation > *generation) {
+            format!(
+                "They were promoted or restored later, and may have the only copy of newer messages. If they have \
+                 replaced this group, stop its hosts, and start theirs with the new group's file. If that was a drill \
+                 or a mistake, run {rejoin}, which quarantines their stores."
+            )
+        } else {
+            format!(
+                "To make them copy this group's log, run {rejoin}. That quarantines their stores. If this group's file \
+                 lacks their hosts, add them: after the command, or before it if this group is a promoted standby (see \
+                 \"The way back\" in docs/operations/standby.md)."
+            )
+        };
         (
             format!("{name} runs as generation {generation}, and its replicas at {others} stay out with their data"),
-            format!(
-                "To make them copy this group's log, run {}. That quarantines their stores. Then add their hosts to \
-                 this group's file, if it lacks them.",
-                Advice::keep_log_at(name, address)
-            ),
+            next_step,
         )
     } else {
         (
@@ -60,6 +70,17 @@ mod tests {
             let finding = describe("b", "c:1", &Conflict { generation: Generation::FIRST.next(7), rivals });
             assert_eq!(finding.kind, FindingKind::Problem);
             assert!(finding.to_string().contains(command), "{finding}");
+        }
+    }
+
+    #[test]
+    fn the_advice_warns_before_it_quarantines_a_later_generation() {
+        let (first, second) = (Generation::FIRST, Generation::FIRST.next(7));
+        for (own, generation) in [(first, second), (second, first)] {
+            let (name, address, stage) = ("b".to_owned(), "a:1".to_owned(), Stage::Superseded);
+            let rivals = vec![ReplicaReport { name, address, generation, stage, has_data: true }];
+            let finding = describe("b", "c:1", &Conflict { generation: own, rivals }).to_string();
+            assert_eq!(finding.contains("the only copy of newer messages"), own == first, "{finding}");
         }
     }
 }

@@ -66,8 +66,8 @@ pub(super) fn check_may_join(replica: &LogStanding, kept: &LogStanding) -> Resul
         )))
     } else if !kept.place.electors.iter().all(|elector| electors.contains(elector)) {
         Err(Error::Unavailable(format!(
-            "the file of {address} does not describe the group of {}; restart it with that group's file or stop it, \
-             and repeat the command",
+            "the file of {address} does not describe the group of {}; restart it with that group's file, which \
+             must list its host, or stop it, and repeat the command",
             kept.address
         )))
     } else {
