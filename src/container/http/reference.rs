@@ -87,8 +87,9 @@ const ROUTES: &[Route] = &[
         path: "/servingz",
         handler: Handler::Servingz,
         summary: Some("200 unless this host is cut off from its cluster; for load balancers"),
-        purpose: "The probe for load balancers. It fails only on a standby, or while this host is \
-                  [cut off](health.md#hosts-that-are-cut-off), and not because a broker has no master. \
+        purpose: "The probe for load balancers. It fails on a standby, while this host is \
+                  [cut off](health.md#hosts-that-are-cut-off), and while all its replicas wait for an operator and have no \
+                  master. It does not fail merely because a broker has no master. \
                   `/servingz?replicas=ready` is for Kubernetes, where one probe decides on both clients and rollouts. It \
                   also requires `/readyz` to succeed. Once that has happened, it ignores the replicas of brokers that \
                   have no master.",

@@ -253,6 +253,8 @@ fn the_promoted_site_grows_and_the_old_site_takes_over_again_without_loss() {
     fs::write(old_host.file.path(), former_file).unwrap();
     old_host.start();
     until("the old host stays out", || old_host.log().contains("stays out"));
+    let probe = || runtime.block_on(get(old_host.http().parse().unwrap(), "/servingz"));
+    until("its probe fails", || probe().is_ok_and(|(_, body)| body.contains("no broker runs here")));
     old_host.kill();
     cluster.share_file_of("s");
 
