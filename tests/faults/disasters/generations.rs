@@ -117,7 +117,7 @@ fn an_operator_can_go_back_to_the_old_generation() {
     await_advice(&cluster, "stay out with their data");
     let question = cluster.shell().run(&command.replace("--yes", "--dry-run"));
     let question = question.stdout + &question.stderr;
-    assert!(question.contains("(log end at least ") && !question.contains("at least 0)"), "{question}");
+    assert!(!question.contains(" 0)") && question.contains("Nothing was changed"), "{question}");
     cluster.shell().ok(&command);
     until("the survivor has resynced", || generation_of(cluster.host("a")) == "generation=1");
     assert_serves(&cluster, MESSAGES);

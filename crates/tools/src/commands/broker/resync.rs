@@ -65,6 +65,11 @@ async fn address_of(wanted: &str, name: &str, admin: &AdminClient) -> Result<Str
 }
 
 fn describe(replica: &LogStanding) -> String {
-    let bound = if replica.place.is_out { "at least " } else { "" };
-    format!("{} (log end {bound}{})", replica.address, replica.log_end)
+    // A replica that stays out knows only what its last checkpoint says.
+    let end = match (replica.place.is_out, replica.log_end.0) {
+        (false, end) => end.to_string(),
+        (true, 0) => "unknown".to_owned(),
+        (true, end) => format!("at least {end}"),
+    };
+    format!("{} (log end {end})", replica.address)
 }
