@@ -93,7 +93,9 @@ impl Election<'_> {
             group.is_in_sync_unknown || replica.confirmed > Some(longest) || has_later_epoch(replica.id)
         });
         let mut awaited = group.in_sync.iter().copied().chain(may_have_more.map(|replica| replica.id));
-        let all_are_back = awaited.all(|id| self.liveness.live_heartbeat(id, self.context.now).is_some());
+        // A replica that does not know the origin of its log reports itself as a learner just after its start.
+        let is_back = |it: &Heartbeat| it.log_end <= longest || !it.report_satisfies(|report| report.learner);
+        let all_are_back = awaited.all(|id| self.liveness.live_heartbeat(id, self.context.now).is_some_and(is_back));
         let all_stopped_writing = contenders()
             .all(|(_, heartbeat)| !heartbeat.report_satisfies(|report| report.known_epoch != group.master_epoch));
         let best = contenders()

@@ -141,6 +141,21 @@ fn suspected_log_loss_makes_election_wait_for_all_replicas() {
 }
 
 #[test]
+fn a_member_with_the_longest_log_is_awaited_while_it_reports_itself_as_a_learner() {
+    let in_doubt = "life=2 knownEpoch=2 spentEpoch=1 inDoubt=true epoch=1";
+    let mut world = World::with_group(1, 1, &[NATIVE_HEARTBEAT; 2]);
+    world.kill_replica(2);
+    world.replica(1).heartbeat_fields = format!("{in_doubt} maxOffset=100");
+    world.advance(20_000);
+    *world.replica(2) = Default::default();
+    world.replica(2).heartbeat_fields = format!("{in_doubt} maxOffset=200 asyncLearner=true");
+    world.advance(10_000);
+    assert_eq!(world.master(), None);
+    world.replica(2).heartbeat_fields = format!("{in_doubt} maxOffset=200");
+    wait_until_elected(&mut world, 2);
+}
+
+#[test]
 fn master_with_failed_disk_is_replaced_by_a_healthy_replica() {
     let unfit = format!("{NATIVE_HEARTBEAT} unfit=true");
     let mut world = World::with_group(1, 1, &[&unfit, &unfit]);
