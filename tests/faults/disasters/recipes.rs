@@ -143,6 +143,8 @@ fn start_a_new_group_and_grow_it(mode: Mode) {
     }
     cluster.start();
     assert_serves(&cluster, MESSAGES + 1);
+    // A new replica that has started before the survivor restarts once, which as a failure could end its process.
+    assert!(cluster.hosts.iter().all(|host| !host.log().contains("broker failed")));
 }
 
 #[test]

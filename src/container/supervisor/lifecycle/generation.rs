@@ -123,7 +123,7 @@ impl LifecycleTask {
         &self,
         responder: Option<Arc<Responder>>,
         broker: &Handle,
-    ) -> BoxFuture<'static, String> {
+    ) -> BoxFuture<'static, StopReason> {
         let (shared, config, broker) = (Arc::clone(&self.shared), Arc::clone(&self.config), broker.clone());
         Box::pin(async move {
             if let Some(responder) = responder
@@ -168,7 +168,12 @@ fn own_report(config: &Broker, applicant: &Applicant, stage: Stage) -> ReplicaRe
 }
 
 /// Returns `None` once the broker has stopped.
-async fn watch(shared: &Arc<Shared>, config: &Arc<Broker>, responder: &Responder, broker: &Handle) -> Option<String> {
+async fn watch(
+    shared: &Arc<Shared>,
+    config: &Arc<Broker>,
+    responder: &Responder,
+    broker: &Handle,
+) -> Option<StopReason> {
     let (own, started_at) = (responder.generation(), shared.env.clock.monotonic());
     let (mut known_rivals, mut may_be_founder, mut surveyor) = (Vec::new(), !own.is_first(), None);
     loop {
@@ -182,8 +187,8 @@ async fn watch(shared: &Arc<Shared>, config: &Arc<Broker>, responder: &Responder
             && let Some(wanted) = applicant.generation_to_switch_to(&reports)
         {
             return Some(match on_store(shared, config, generation_file::request_resync).await {
-                Ok(()) => format!("this replica has no data, and restarts to join generation {wanted} of its name"),
-                Err(reason) => reason,
+                Ok(()) => StopReason::JoinsGeneration(wanted),
+                Err(reason) => StopReason::Failed(reason),
             });
         }
         if may_be_founder && reports.iter().any(|report| report.generation == own && report.has_data) {

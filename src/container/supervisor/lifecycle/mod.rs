@@ -37,6 +37,7 @@ use std::time::Duration;
 
 use mqcontainer_broker::{MasterAddresses, Members, RaftStatus, StartedBroker};
 use mqcontainer_env::{TaskKind, Tasks, sleep_or_pending};
+use mqcontainer_protocol::generation::Generation;
 use tokio::sync::watch;
 
 use super::display_name;
@@ -54,6 +55,9 @@ use crate::container::shared::Shared;
 /// cannot take over the name during a brief outage of the other master. If its commit log is shorter than the other
 /// master's, it gives up immediately.
 const DUPLICATE_MASTER_STARTS_MAX: u32 = 6;
+
+/// Keeps a replica from restarting in a tight loop if the other replicas give conflicting answers.
+const GENERATION_SWITCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// The action to take if a broker's first start fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,6 +199,8 @@ enum StopReason {
     SaveFailed(String),
     /// The broker could not start, or stopped without being asked to.
     Failed(String),
+    /// The broker must start again to join this generation. That is no failure, so it cannot end a starting process.
+    JoinsGeneration(Generation),
 }
 
 /// A serving broker and the resources that must be released when it stops.
@@ -250,6 +256,13 @@ impl LifecycleTask {
                 StopReason::SaveFailed(reason) => {
                     self.state.send_replace(State::Failed { reason: reason.into(), restart_at: None });
                     return;
+                }
+                StopReason::JoinsGeneration(generation) => {
+                    tracing::info!(broker = %self.label, %generation, "this replica has no data, and restarts to join another generation of its name");
+                    tokio::select! {
+                        () = self.tasks.cancelled() => break,
+                        () = tokio::time::sleep(GENERATION_SWITCH_PAUSE) => continue,
+                    }
                 }
                 StopReason::Failed(reason) => reason,
             };

@@ -36,16 +36,16 @@ impl LifecycleTask {
         let mut other_generation = self.watch_generations(responder, &started.handle);
         let mut founding_obstacle = self.spawn_survey(&started);
         self.spawn_slave_search(&started, &members);
-        let failure = loop {
+        let cause = loop {
             let follows_masters = local_masters::is_configured_slave(&self.config);
             tokio::select! {
                 biased;
-                () = self.tasks.cancelled() => break None,
-                task_result = &mut started.join_handle => break Some(
+                () = self.tasks.cancelled() => break StopReason::Requested,
+                task_result = &mut started.join_handle => break StopReason::Failed(
                     failure_reason(task_result).unwrap_or_else(|| "the broker stopped unexpectedly".to_owned())
                 ),
-                reason = &mut address_conflict => break Some(reason),
-                reason = &mut other_generation => break Some(reason),
+                reason = &mut address_conflict => break StopReason::Failed(reason),
+                reason = &mut other_generation => break reason,
                 // The broker's topics or configuration have changed.
                 Ok(()) = started.registrations.changed() => {
                     let previous_endpoint = self.config.client_endpoint();
@@ -81,7 +81,7 @@ impl LifecycleTask {
                 }
                 // This start has succeeded, so the number of consecutive earlier refusals is 0.
                 Ok(()) = duplicate_masters.changed() => if let Some(reason) = self.check_duplicate_master(0) {
-                    break Some(reason);
+                    break StopReason::Failed(reason);
                 },
                 () = reported_master.changed(), if follows_masters => self.update_upstream(),
                 () = local_master.changed(), if follows_masters => self.update_upstream(),
@@ -91,7 +91,7 @@ impl LifecycleTask {
         };
         self.keep_updated_config(&started);
         let replication_stopped = stop_replication(&started, dledger_member.as_ref());
-        match self.shut_down(failure, &started, ports, replication_stopped).await {
+        match self.shut_down(cause, &started, ports, replication_stopped).await {
             StopReason::Requested => self.log_stopped(failure_reason(started.join_handle.await)),
             stop_reason => stop_reason,
         }

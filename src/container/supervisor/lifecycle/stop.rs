@@ -1,5 +1,7 @@
 //! Stops a broker and releases its resources.
 
+use std::sync::Arc;
+
 use mqcontainer_broker::{Exit, StartedBroker};
 use mqcontainer_env::{Panicked, Tasks};
 use tokio::task::JoinError;
@@ -10,23 +12,25 @@ use crate::container::supervisor::ports::BrokerPorts;
 use crate::container::supervisor::status::State;
 
 impl LifecycleTask {
-    /// Unregisters the broker, closes its ports and stops it. `failure` is the failure reason, or `None` for a
-    /// requested stop.
+    /// Unregisters the broker, closes its ports and stops it. Returns `cause`.
     pub(super) async fn shut_down(
         &self,
-        failure: Option<String>,
+        cause: StopReason,
         started: &StartedBroker,
         ports: BrokerPorts,
         stop_replication: impl Future<Output = ()>,
     ) -> StopReason {
         self.shared.masters.unregister(&self.config);
         self.raft_status.send_replace(None);
-        self.state.send_replace(match &failure {
-            None => State::Stopping,
-            Some(reason) => State::Failed { reason: reason.as_str().into(), restart_at: None },
+        self.state.send_replace(match &cause {
+            StopReason::Requested => State::Stopping,
+            StopReason::JoinsGeneration(_) => State::Starting { progress: Arc::default() },
+            StopReason::Failed(reason) | StopReason::SaveFailed(reason) => {
+                State::Failed { reason: reason.as_str().into(), restart_at: None }
+            }
         });
-        match failure {
-            None => {
+        match cause {
+            StopReason::Requested => {
                 // A master first hands over its role (in Controller mode) or its latest offsets.
                 started.handle.hand_over().await;
                 self.shared.registrar.remove(&self.config.identity).await;
@@ -38,7 +42,7 @@ impl LifecycleTask {
                 });
                 StopReason::Requested
             }
-            Some(reason) => {
+            cause => {
                 // Close the ports without waiting for the NameServers, so that clients do not wait on a failed broker.
                 let unregistration = self.shared.registrar.remove(&self.config.identity);
                 tokio::join!(ports.close(), unregistration, async {
@@ -46,7 +50,7 @@ impl LifecycleTask {
                     started.handle.stop().await;
                     stop_replication.await;
                 });
-                StopReason::Failed(reason)
+                cause
             }
         }
     }
