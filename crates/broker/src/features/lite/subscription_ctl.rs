@@ -112,6 +112,7 @@ impl Lite {
             return Ok(());
         }
         let group = LiteGroup::find_bound_to(context.metadata, &change.group, &change.topic)?;
+        context.metadata.check_not_being_deleted(context.broker, &change.topic)?;
         let mut queues = requested_queues(&group, change)?;
         let topic_group_of = |queue: &Arc<str>| TopicGroup { topic: Arc::clone(queue), group: Arc::clone(group.name) };
         if change.action == LiteAction::PartialRemove {

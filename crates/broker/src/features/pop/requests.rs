@@ -229,7 +229,7 @@ pub(super) fn check_readable(
     if !perm::is_readable(i32::from(cx.broker.config.requests.permission)) {
         return Err(Error::BrokerNotReadable { broker: cx.broker.config.addresses.client.to_string() });
     }
-    let (topic, config) = cx.metadata.topic_or_lmq(cx.broker, topic)?;
+    let (topic, config) = cx.metadata.topic_to_consume(cx.broker, topic)?;
     if !perm::is_readable(config.perm) {
         return Err(Error::TopicNotReadable { topic: topic.to_string() });
     }

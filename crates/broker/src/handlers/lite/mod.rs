@@ -276,6 +276,7 @@ fn validated_poll(
     let LiteContext { broker, metadata, .. } = context;
     let (topic, config) = attributes::parent_topic(metadata, header.topic)?;
     let group = LiteGroup::find_bound_to(metadata, header.consumer_group, topic)?;
+    metadata.check_not_being_deleted(context.broker, topic)?;
     if !perm::is_readable(i32::from(broker.config.requests.permission)) {
         return Err(Error::BrokerNotReadable { broker: broker.config.addresses.client.to_string() });
     }

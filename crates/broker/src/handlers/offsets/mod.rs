@@ -78,7 +78,7 @@ pub(crate) fn update_consumer_offset(
     let header = UpdateConsumerOffsetRequest::decode(&command.ext)?;
     let group = header.consumer_group;
     metadata.get_or_create_group(context, group)?;
-    metadata.topic_or_lmq(context, header.topic)?;
+    metadata.topic_to_consume(context, header.topic)?;
     let ConsumerState { promoted, offsets, .. } = &mut *consumer_state;
     let key = || (TopicGroup { topic: header.topic.into(), group: group.into() }, header.queue_id);
     // The offset may be one of the site that this broker has replaced. The consumer's next pull corrects it.

@@ -60,7 +60,7 @@ impl OffsetResets<'_> {
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
         let header = ResetOffsetRequest::decode(&command.ext)?;
-        let (topic, config) = self.metadata.topic_or_lmq(self.context, header.topic)?;
+        let (topic, config) = self.metadata.topic_to_consume(self.context, header.topic)?;
         let (group, _) = self.metadata.group_or_lmq_group(self.context, header.group)?;
         // A newly elected master may not yet have dispatched all messages of earlier masters to its consume queues. A
         // reset to the end of a queue would then fail to skip those messages, so it is rejected. POP loads its state

@@ -94,7 +94,7 @@ impl PullHandler<'_> {
             return Err(Error::BrokerNotReadable { broker: self.context.config.addresses.client.to_string() });
         }
         let (group, settings) = consumable_group(self.metadata, self.context, header.consumer_group)?;
-        let (topic, config) = self.metadata.topic_or_lmq(self.context, header.topic)?;
+        let (topic, config) = self.metadata.topic_to_consume(self.context, header.topic)?;
         if !perm::is_readable(config.perm) {
             return Err(Error::TopicNotReadable { topic: topic.to_string() });
         }

@@ -53,6 +53,17 @@ impl Metadata {
         self.topic(name).map(|(name, config)| (Arc::clone(name), Arc::clone(config)))
     }
 
+    /// Like [`Metadata::topic_or_lmq`], for a request that can move a consumer offset. A new master may already know a
+    /// recreated topic while it still has the queues of the deleted one, whose offsets would skip the new messages.
+    pub(crate) fn topic_to_consume(
+        &self,
+        context: &BrokerContext,
+        name: &str,
+    ) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
+        let topic = self.topic_or_lmq(context, name)?;
+        self.check_not_being_deleted(context, name).map(|()| topic)
+    }
+
     /// Returns a group from the table, or a `%LMQ%` group with default settings (Java: `LmqSubscriptionGroupManager`).
     /// Never adds a group to the table.
     ///
