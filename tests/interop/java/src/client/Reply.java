@@ -112,7 +112,8 @@ final class Reply {
         answerer.may.countDown();
         DefaultMQProducer asker = asker(env);
         Set<String> receivers = new TreeSet<>();
-        for (int i = 0; i < 2 * env.masters().size(); i++) {
+        // Each thread of the consumer starts its turns at a random broker, so a few questions may miss one.
+        for (int i = 0; i < 1_000 && receivers.size() < env.masters().size(); i++) {
             env.equal("answer", "re: " + i, ask(env, asker, topic, String.valueOf(i)));
             receivers.add(answerer.result().getMessageQueue().getBrokerName());
         }
