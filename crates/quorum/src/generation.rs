@@ -117,7 +117,7 @@ impl Applicant {
 
     fn exclusion(&self, reports: &[ReplicaReport]) -> Option<Exclusion> {
         let own = self.file.generation;
-        // Otherwise a rolling restart would stop a group for which somebody has forgotten a drill.
+        // A promoted copy that was left running after a drill must not stop the group's rolling restart.
         if reports.iter().any(|report| is_master_of(own, report)) {
             return None;
         }

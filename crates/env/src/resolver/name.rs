@@ -83,7 +83,7 @@ impl Name {
         self.is_denied
     }
 
-    /// Returns whether the server at `port` is gone, so that whoever listens at its address later may be a stranger.
+    /// Returns whether the server at `port` is gone, so that its address may since belong to another server.
     ///
     /// Neither sign suffices alone: DNS may deny the name of a running server, and a stopped one may return to its address.
     /// For the first moment, further attempts are allowed, because their refusal shortens a failover.
