@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use mqcontainer_env::{Disk, PoolId};
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 
 use super::shares::Occupant;
 
@@ -24,10 +25,16 @@ pub(crate) struct Footprint {
     pub(crate) log_pool: PoolId,
     /// `limits.disk_pool`, the operator's name for `log_pool`.
     pub(crate) log_pool_name: Option<Arc<str>>,
-    pub(crate) by_pool: BTreeMap<PoolId, Occupant>,
+    /// Stored inline, because each check of each neighbor reads it.
+    pub(crate) by_pool: SmallVec<[(PoolId, Occupant); 1]>,
 }
 
 impl Footprint {
+    /// Returns what the store has on `pool`.
+    pub(crate) fn on(&self, pool: PoolId) -> Occupant {
+        self.by_pool.iter().find(|(id, _)| *id == pool).map(|(_, occupant)| *occupant).unwrap_or_default()
+    }
+
     fn name_of(&self, pool: PoolId) -> Option<&str> {
         self.log_pool_name.as_deref().filter(|_| pool == self.log_pool)
     }
@@ -106,7 +113,9 @@ impl Neighbors {
         let occupant = |other: &Arc<Footprint>| {
             other.by_pool.iter().find_map(|(id, occupant)| own.is_same_pool(pool, other, *id).then_some(*occupant))
         };
-        self.0.iter().flatten().filter_map(occupant).collect()
+        let mut occupants = Vec::with_capacity(self.0.len());
+        occupants.extend(self.0.iter().flatten().filter_map(occupant));
+        occupants
     }
 
     pub(crate) fn unmeasured_count(&self) -> u64 {
@@ -145,7 +154,7 @@ impl Drop for Membership {
             footprints.remove(&self.log_dir);
         } else if let Some(footprint) = footprints.get_mut(&self.log_dir) {
             closed.insert(self.log_dir.clone());
-            for occupant in footprint.iter_mut().flat_map(|footprint| Arc::make_mut(footprint).by_pool.values_mut()) {
+            for (_, occupant) in footprint.iter_mut().flat_map(|footprint| &mut Arc::make_mut(footprint).by_pool) {
                 occupant.reclaimable = 0;
                 // No further check would end the wait for this space.
                 occupant.used += std::mem::take(&mut occupant.being_freed);

@@ -26,7 +26,7 @@ impl ProvisionalShare {
         let neighbors = self.table.listed_neighbors(&self.log_dir);
         let disk = SharedDisk {
             space: self.space,
-            own: self.footprint.by_pool.get(&pool).copied().unwrap_or_default(),
+            own: self.footprint.on(pool),
             neighbors: neighbors.on(&self.footprint, pool),
             unmeasured_count: neighbors.unmeasured_count(),
             has_waited: false,

@@ -96,7 +96,7 @@ impl ShareState {
             let since = self.above_last_resort_since.remove(&pool);
             let disk = SharedDisk {
                 space,
-                own: footprint.by_pool.get(&pool).copied().unwrap_or_default(),
+                own: footprint.on(pool),
                 neighbors: report.neighbors.on(footprint, pool),
                 unmeasured_count: report.neighbors.unmeasured_count(),
                 has_waited: since.is_some_and(|since| now.since(since) >= LAST_RESORT_DELAY_MILLIS),
@@ -195,7 +195,7 @@ impl Store {
             let is_on_log_disk = archive.pool == report.log_pool.id;
             self.shared.archive.set_room(archive_room(verdicts[&archive.pool], is_on_log_disk, size));
         }
-        let used_bytes = footprint.by_pool[&report.log_pool.id].used;
+        let used_bytes = footprint.on(report.log_pool.id).used;
         let max_bytes = self.shares.limits.max_bytes;
         let is_last_resort = retention.clean_forcibly && log.standing == Standing::WithinShare && log.bytes_to_free > 0;
         if !std::mem::replace(&mut self.shares.is_last_resort, is_last_resort) && is_last_resort {
