@@ -18,6 +18,7 @@
 //! - Once new rules are published, a client receives no data that the rules forbid. This includes responses to long
 //!   polls that began earlier, and requests that the broker sends to the client.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -70,13 +71,45 @@ pub struct Access {
     env: Env,
 }
 
-/// The guards of the ports that are currently listening, oldest first.
+/// The guards of the ports that are currently listening.
 #[derive(Clone, Default)]
-struct GuardRegistry(Arc<Mutex<Vec<Arc<Guard>>>>);
+struct GuardRegistry(Arc<Mutex<Guards>>);
+
+#[derive(Default)]
+struct Guards {
+    /// A newer guard has a higher number.
+    by_number: BTreeMap<u64, Arc<Guard>>,
+    /// The numbers of the brokers' guards. A restarting broker can have two for a moment.
+    of_brokers: BTreeSet<(BrokerIdentity, u64)>,
+}
 
 impl GuardRegistry {
+    /// Returns all guards, oldest first.
     fn snapshot(&self) -> Vec<Arc<Guard>> {
-        self.0.lock().clone()
+        self.0.lock().by_number.values().cloned().collect()
+    }
+
+    fn newest_of(&self, identity: &BrokerIdentity) -> Option<Arc<Guard>> {
+        let guards = self.0.lock();
+        let (_, number) = guards.of_brokers.range((identity.clone(), 0)..=(identity.clone(), u64::MAX)).next_back()?;
+        guards.by_number.get(number).cloned()
+    }
+
+    /// Adds a guard and returns its number.
+    fn insert(&self, guard: &Arc<Guard>) -> u64 {
+        let mut guards = self.0.lock();
+        let number = guards.by_number.last_key_value().map_or(0, |(last, _)| last + 1);
+        guards.by_number.insert(number, Arc::clone(guard));
+        guards.of_brokers.extend(guard.broker_policy().map(|broker| (broker.identity().clone(), number)));
+        number
+    }
+
+    fn remove(&self, number: u64) {
+        let mut guards = self.0.lock();
+        let guard = guards.by_number.remove(&number);
+        if let Some(broker) = guard.as_deref().and_then(Guard::broker_policy) {
+            guards.of_brokers.remove(&(broker.identity().clone(), number));
+        }
     }
 }
 
@@ -85,6 +118,7 @@ impl GuardRegistry {
 pub struct RegisteredGuard {
     guard: Arc<Guard>,
     registry: GuardRegistry,
+    number: u64,
     tasks: Tasks,
 }
 
@@ -99,7 +133,7 @@ impl RegisteredGuard {
 impl Drop for RegisteredGuard {
     fn drop(&mut self) {
         self.tasks.cancel();
-        self.registry.0.lock().retain(|guard| !Arc::ptr_eq(guard, &self.guard));
+        self.registry.remove(self.number);
     }
 }
 
@@ -158,8 +192,7 @@ impl Access {
     /// Returns the guard of a broker in this container, if it is running.
     #[must_use]
     pub fn broker_guard(&self, identity: &BrokerIdentity) -> Option<Arc<Guard>> {
-        let is_match = |guard: &&Arc<Guard>| guard.broker_policy().is_some_and(|broker| broker.identity() == identity);
-        self.guards.0.lock().iter().rfind(is_match).cloned()
+        self.guards.newest_of(identity)
     }
 
     /// Creates the guard of the NameServer, the Controller or the container's admin ports, if the port requires
@@ -239,7 +272,7 @@ impl Access {
 
     fn register(&self, guard: Guard, tasks: &Tasks) -> RegisteredGuard {
         let guard = Arc::new(guard);
-        self.guards.0.lock().push(Arc::clone(&guard));
-        RegisteredGuard { guard, registry: self.guards.clone(), tasks: tasks.child() }
+        let number = self.guards.insert(&guard);
+        RegisteredGuard { guard, registry: self.guards.clone(), number, tasks: tasks.child() }
     }
 }
