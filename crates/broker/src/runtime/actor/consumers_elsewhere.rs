@@ -64,17 +64,20 @@ impl Search {
         let lacks_broker = self.lacks_broker_of(&topic).await;
         let route: Option<TopicRouteData> = self.look_up(&route_query(&topic)).await;
         let mut is_complete = route.is_some() && !lacks_broker || self.name_servers.is_empty();
-        let mut brokers = route.unwrap_or_default().broker_datas;
-        brokers.retain(|broker| broker.broker_name != self.own_name);
         let mut groups = BTreeSet::new();
-        for broker in brokers {
-            // A master is asked before its slaves, whose offsets can be older.
-            let replicas: Vec<String> = broker.broker_addrs.into_values().collect();
+        for replicas in self.other_brokers(route.unwrap_or_default()) {
             let found = self.groups_with_offsets(&replicas, &topic).await;
             is_complete &= found.is_some();
             groups.extend(found.unwrap_or_default());
         }
         ConsumersElsewhere { topic, groups, is_complete }
+    }
+
+    /// Returns the addresses of the replicas of each other broker. A master comes before its slaves, whose offsets can
+    /// be older. The rest of the route is dropped, because all brokers of a new topic search at the same time.
+    fn other_brokers(&self, route: TopicRouteData) -> Box<[Box<[String]>]> {
+        let others = route.broker_datas.into_iter().filter(|broker| broker.broker_name != self.own_name);
+        others.map(|broker| broker.broker_addrs.into_values().collect()).collect()
     }
 
     /// Returns whether a broker that had the topic is not registered now. A Java NameServer does not remember that.
