@@ -379,7 +379,6 @@ impl RegistrarActor {
                 biased;
                 () = tasks.cancelled() => return,
                 () = closed.added.notified() => self.handle_closed_connections(),
-                // The rest of the loop visits all brokers, so it runs once for all waiting events.
                 count = self.event_receiver.recv_many(&mut events, QUEUED_EVENTS_MAX) => match count {
                     0 => return,
                     _ => events.drain(..).for_each(|event| self.handle(event)),
@@ -389,12 +388,24 @@ impl RegistrarActor {
             for call in self.plan.take_due_calls(now(&*self.clock)) {
                 self.spawn_call(call);
             }
-            self.status_sender.send_modify(|status| *status = self.plan.status_from(std::mem::take(status)));
-            publish(&self.masters_sender, self.plan.masters(), |broker| self.master_subscribers.notify(broker));
-            publish(&self.members_sender, self.plan.members(), |broker| self.member_subscribers.notify(broker));
-            publish(&self.duplicates_sender, self.plan.duplicate_masters(), |_| ());
+            self.publish_changes();
             // Notify the waiters only after publishing, so that a caller that waits for a removal sees no stale state.
             self.notify_waiters();
+        }
+    }
+
+    /// Visits only the brokers that have changed, so that the start of many does not cost the square of their number.
+    fn publish_changes(&mut self) {
+        let changed = self.plan.take_changed();
+        self.status_sender.send_modify(|status| *status = self.plan.status_from(std::mem::take(status), &changed));
+        for broker in &changed {
+            if publish_entry(&self.masters_sender, self.plan.masters(), broker) {
+                self.master_subscribers.notify(broker);
+            }
+            if publish_entry(&self.members_sender, self.plan.members(), broker) {
+                self.member_subscribers.notify(broker);
+            }
+            publish_entry(&self.duplicates_sender, self.plan.duplicate_masters(), broker);
         }
     }
 
@@ -610,19 +621,20 @@ async fn execute_call(client: &Client, compute_pool: &ComputePool, call: &Call) 
     CallResult { outcome, connection: Some(connection), undefined_networks, size_limit_error, is_drained }
 }
 
-/// Publishes a table if it has changed, and then calls `on_changed` with each broker whose entry has.
-fn publish<T: PartialEq + Clone>(
+/// Makes a broker's published entry equal to that in `table`, and returns whether it has changed.
+fn publish_entry<T: PartialEq + Clone>(
     sender: &watch::Sender<BTreeMap<BrokerIdentity, T>>,
-    new: &BTreeMap<BrokerIdentity, T>,
-    on_changed: impl Fn(&BrokerIdentity),
-) {
-    if *sender.borrow() == *new {
-        return;
-    }
-    let old = sender.send_replace(new.clone());
-    let removed = old.keys().filter(|broker| !new.contains_key(*broker));
-    let changed = new.iter().filter(|(broker, entry)| old.get(*broker) != Some(*entry)).map(|(broker, _)| broker);
-    removed.chain(changed).for_each(on_changed);
+    table: &BTreeMap<BrokerIdentity, T>,
+    broker: &BrokerIdentity,
+) -> bool {
+    sender.send_if_modified(|published| match table.get(broker) {
+        Some(entry) if published.get(broker) == Some(entry) => false,
+        Some(entry) => {
+            published.insert(broker.clone(), entry.clone());
+            true
+        }
+        None => published.remove(broker).is_some(),
+    })
 }
 
 fn now(clock: &dyn Clock) -> Timestamps {

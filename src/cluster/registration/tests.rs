@@ -115,6 +115,7 @@ impl Scenario {
     /// Applies an event and returns the calls sent as a result.
     fn apply(&mut self, event: Event) -> Vec<String> {
         let (now, previous_status) = (self.now(), self.plan.status());
+        let mut previous_members = self.plan.members().clone();
         let mut update = |registration| {
             self.plan.update(registration, now);
         };
@@ -149,7 +150,13 @@ impl Scenario {
         let calls = self.plan.take_due_calls(self.now());
         let next = self.plan.next_due();
         assert!(next.is_none_or(|due| due > self.now().monotonic), "the plan must send every call that is due");
-        assert_eq!(self.plan.status_from(previous_status), self.plan.status());
+        let changed = self.plan.take_changed();
+        assert_eq!(self.plan.status_from(previous_status, &changed), self.plan.status());
+        let mut members = self.plan.members().clone();
+        for table in [&mut members, &mut previous_members] {
+            table.retain(|broker, _| !changed.contains(broker));
+        }
+        assert_eq!(members, previous_members, "the registrar publishes only the brokers that are marked as changed");
         let sent = calls.iter().map(describe_call).collect();
         self.in_flight.extend(calls);
         sent

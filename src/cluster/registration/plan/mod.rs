@@ -20,7 +20,7 @@ mod members;
 mod schedule;
 mod state;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -250,7 +250,9 @@ impl RegistrationPlan {
     /// Replaces the list of NameServers. Brokers are not unregistered from a removed NameServer, because the new list
     /// may contain the same NameServer under another address.
     pub fn set_name_servers(&mut self, list: &[String], now: Timestamps) {
-        self.servers.retain(|address, _| list.contains(address));
+        for (_, removed) in self.servers.extract_if(.., |address, _| !list.contains(address)) {
+            removed.states.keys().for_each(|identity| self.schedule.mark_changed(identity));
+        }
         for address in list {
             let server = self.servers.entry(address.clone()).or_default();
             for identity in self.brokers.keys() {
@@ -447,6 +449,7 @@ impl RegistrationPlan {
         if self.brokers.contains_key(identity) {
             return;
         }
+        self.schedule.mark_changed(identity);
         for server in self.servers.values_mut() {
             if server.states.get(identity).is_some_and(|state| state.pending_unregister.is_some()) {
                 server.states.remove(identity);
@@ -483,25 +486,39 @@ impl RegistrationPlan {
 
     /// Returns the status of each NameServer, for /readyz and the table printed at startup.
     pub fn status(&self) -> Vec<NameServerStatus> {
-        self.status_from(Vec::new())
+        let identities = self.servers.values().flat_map(|server| server.states.keys()).cloned().collect();
+        self.status_from(Vec::new(), &identities)
     }
 
-    /// Like [`RegistrationPlan::status`], but takes the identities from a `previous` status instead of copying them all.
-    pub fn status_from(&self, previous: Vec<NameServerStatus>) -> Vec<NameServerStatus> {
-        let mut previous = previous.into_iter().map(|server| server.registered);
+    /// Returns the brokers whose registration, master, members or refusal may have changed since the last call.
+    pub fn take_changed(&mut self) -> BTreeSet<BrokerIdentity> {
+        self.schedule.take_changed()
+    }
+
+    /// Like [`RegistrationPlan::status`], but looks only at the brokers that have `changed` since the `previous` status.
+    pub fn status_from(
+        &self,
+        mut previous: Vec<NameServerStatus>,
+        changed: &BTreeSet<BrokerIdentity>,
+    ) -> Vec<NameServerStatus> {
         let status = |(address, server): (&String, &NameServerEntry)| {
-            let mut known = previous.next().unwrap_or_default().into_iter().peekable();
-            let registered = server.states.iter().filter(|(_, state)| state.registered_revision.is_some());
-            let take_or_copy = |identity: &BrokerIdentity| {
-                while known.next_if(|other| other < identity).is_some() {}
-                known.next_if_eq(identity).unwrap_or_else(|| identity.clone())
-            };
+            let known = previous.iter_mut().find(|known| known.address == *address);
+            let mut registered = known.map(|known| std::mem::take(&mut known.registered)).unwrap_or_default();
+            for identity in changed {
+                let is_registered =
+                    server.states.get(identity).is_some_and(|state| state.registered_revision.is_some());
+                match registered.binary_search(identity) {
+                    Err(index) if is_registered => registered.insert(index, identity.clone()),
+                    Ok(index) if !is_registered => drop(registered.remove(index)),
+                    Ok(_) | Err(_) => {}
+                }
+            }
             NameServerStatus {
                 address: address.clone(),
                 reachable: server.health.reachable,
                 last_success: server.health.last_success,
                 last_error: server.health.last_error.clone(),
-                registered: registered.map(|(identity, _)| identity).map(take_or_copy).collect(),
+                registered,
             }
         };
         self.servers.iter().map(status).collect()

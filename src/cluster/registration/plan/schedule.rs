@@ -10,12 +10,19 @@ use mqcontainer_protocol::ids::BrokerIdentity;
 pub(super) struct Schedule {
     by_broker: BTreeMap<BrokerIdentity, Duration>,
     by_time: BTreeSet<(Duration, BrokerIdentity)>,
+    changed: BTreeSet<BrokerIdentity>,
 }
 
 impl Schedule {
     /// Makes a broker due at once, because its state has changed.
     pub fn mark_changed(&mut self, identity: &BrokerIdentity) {
         self.set(identity.clone(), Duration::ZERO);
+        self.changed.insert(identity.clone());
+    }
+
+    /// Returns the brokers that have been marked since the last call.
+    pub fn take_changed(&mut self) -> BTreeSet<BrokerIdentity> {
+        std::mem::take(&mut self.changed)
     }
 
     pub fn set(&mut self, identity: BrokerIdentity, due: Duration) {
