@@ -9,6 +9,7 @@ use mqcontainer_config::{
 };
 use mqcontainer_env::TlsMode;
 use mqcontainer_observe::logs;
+use mqcontainer_tools::commands::LocalStandby;
 use mqcontainer_tools::commands::reload::LocalContainer;
 use mqcontainer_tools::connection::LocalCluster;
 
@@ -83,12 +84,25 @@ pub(super) fn load_for_stores(file: ConfigFile<'_>, host_env: &HostEnv) -> Resul
     Ok(config)
 }
 
+/// Like [`load_config`], but a cluster file also loads where its secrets cannot be read.
+fn load_on_any_machine(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<RemoteConfig, Errors> {
+    match load_config(file, host_env) {
+        Ok((config, warnings)) => Ok(RemoteConfig { config, warnings, credentials_error: None }),
+        Err(errors) => RemoteConfig::load(file.path(), file.host, &errors, host_env).ok_or(errors),
+    }
+}
+
+/// Returns the host of `file` if it is a standby. The advice of this process then names that host.
+pub(super) fn standby_of(file: ConfigFile<'_>, host_env: &HostEnv) -> Option<LocalStandby> {
+    let config = load_on_any_machine(file, host_env).ok()?.config;
+    let host = config.cluster_host.as_ref().filter(|_| config.is_standby_host())?;
+    mqcontainer_config::advice::set_host(&host.name);
+    Some(LocalStandby { host: host.name.clone(), namesrv: config.container.namesrv_addrs.join(";") })
+}
+
 /// Returns how to reach the container of `file`. For a cluster file, this works on any machine.
 pub(super) fn container_of(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<LocalContainer, Errors> {
-    let RemoteConfig { config, warnings, credentials_error } = match load_config(file, host_env) {
-        Ok((config, warnings)) => RemoteConfig { config, warnings, credentials_error: None },
-        Err(errors) => RemoteConfig::load(file.path(), file.host, &errors, host_env).ok_or(errors)?,
-    };
+    let RemoteConfig { config, warnings, credentials_error } = load_on_any_machine(file, host_env)?;
     warn_of_doubtful_host(&warnings);
     let mqcontainer_config::Container { bind, ports, .. } = config.container;
     let address = match (config.listed_admin_address(), file.host) {

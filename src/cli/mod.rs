@@ -28,7 +28,7 @@ use mqcontainer_tools::{archive, backup, bench, commands, import, mqadmin, secur
 
 use self::check::{check, expand};
 use self::config_file::{
-    ConfigFile, cluster_of, container_of, load_config, load_for_stores, load_own_config, read_cluster_file,
+    ConfigFile, cluster_of, container_of, load_config, load_for_stores, load_own_config, read_cluster_file, standby_of,
 };
 use crate::container::{self, Outcome, ProcessOptions};
 use crate::dev;
@@ -237,11 +237,13 @@ fn run_shell_command(command: commands::Command, file: ConfigFile<'_>, log_filte
         }
     };
     let local_bucket = || load_config(file, &host_env).map(|(config, _)| config.archive.bucket).map_err(first_error);
+    let local_standby = || standby_of(file, &host_env);
     let context = commands::CommandContext {
         host_env: &host_env,
         local_cluster: &local_cluster,
         is_config_named: file.path.is_some(),
         local_bucket: &local_bucket,
+        local_standby: &local_standby,
         command_line: Arguments::command,
     };
     shell_exit_code(commands::run(command, &context))

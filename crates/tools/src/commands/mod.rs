@@ -148,6 +148,14 @@ pub enum Error {
     Output(#[source] io::Error),
 }
 
+/// A standby host of a cluster file.
+pub struct LocalStandby {
+    /// Its name in the file.
+    pub host: String,
+    /// The NameServer addresses of its main site.
+    pub namesrv: String,
+}
+
 /// The parts of the `mqcontainer` executable that the commands need: its environment, configuration and command line.
 pub struct CommandContext<'a> {
     /// Access to the environment variables and files from which connection settings are read.
@@ -158,6 +166,8 @@ pub struct CommandContext<'a> {
     pub is_config_named: bool,
     /// Returns the archive's bucket from the local configuration file, or the first error in that file.
     pub local_bucket: &'a dyn Fn() -> Result<Option<BucketOptions>, String>,
+    /// Returns the host that the local configuration file selects, if it is a standby.
+    pub local_standby: &'a dyn Fn() -> Option<LocalStandby>,
     /// Returns the definition of the whole command line.
     pub command_line: fn() -> clap::Command,
 }
@@ -185,7 +195,9 @@ pub fn run(command: Command, context: &CommandContext<'_>) -> Result<Outcome, Er
         Command::Acl(command) if command.arguments.is_change() => command.run_on_all_brokers(context, acl::run),
         Command::Acl(command) => command.run(context, acl::run),
         Command::Definitions(command) => command.run_on_all_brokers(context, definitions::run),
-        Command::Status(command) => command.run(context, status::run),
+        Command::Status(command) => {
+            command.run(context, async |arguments, admin, out| status::run(arguments, context, admin, out).await)
+        }
         Command::Top(command) => command.run(context, top::run),
         Command::Doctor(command) => {
             command.run(context, async |arguments, admin, out| doctor::run(arguments, context, admin, out).await)

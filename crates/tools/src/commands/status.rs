@@ -6,11 +6,13 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::BinaryBytes;
 use mqcontainer_admin::{AdminClient, BrokerHealth, ClientImpact, Finding, FindingKind, Health, PendingWork, Subject};
+use mqcontainer_config::advice::Advice;
 use serde::Serialize;
 
 use super::containers::{self, ContainerSummary};
 use super::output::Table;
-use super::{Error, Output, format};
+use super::{CommandContext, Error, LocalStandby, Output, format};
+use crate::conflicts::is_same_cluster;
 use crate::durations::parse_duration;
 
 /// The interval between the checks of `--wait`.
@@ -44,27 +46,41 @@ impl Status {
             .filter(|_| !self.is_healthy)
             .map(Finding::to_string)
     }
+
+    fn responding_masters(&self) -> usize {
+        self.health.brokers.iter().filter(|state| state.broker.is_master() && !state.is_down()).count()
+    }
 }
 
-pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+pub(super) async fn run(
+    arguments: Arguments,
+    context: &CommandContext<'_>,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
     // Without `--wait` the check runs once, and `--wait` without a duration has no time limit.
     let time_limit = tokio::time::sleep(arguments.wait.map_or(Duration::ZERO, |limit| limit.unwrap_or(Duration::MAX)));
     tokio::pin!(time_limit);
     let mut last_reported_problem = None;
-    let mut status = loop {
+    let status = loop {
         let status = fetch_status(admin, arguments.brokers).await;
         let first_problem = status.as_ref().map_or_else(|error| Some(error.to_string()), Status::first_obstacle);
-        let Some(reason) = first_problem.as_ref().filter(|_| arguments.wait.is_some()) else { break status? };
+        let Some(reason) = first_problem.as_ref().filter(|_| arguments.wait.is_some()) else { break status };
         if first_problem != last_reported_problem {
             out.note(format_args!("waiting: {reason}"));
             last_reported_problem = first_problem;
         }
         tokio::select! {
             biased;
-            () = &mut time_limit => break status?,
+            () = &mut time_limit => break status,
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
     };
+    let masters = status.as_ref().map(Status::responding_masters);
+    if let Some(advice) = promotion_advice(masters, admin.namesrvs(), context.local_standby) {
+        out.note(format_args!("note: {advice}"));
+    }
+    let mut status = status?;
     if !status.health.problems.is_empty() {
         out.set_failure_exit_code();
     } else if !status.is_healthy {
@@ -74,6 +90,25 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     let drift = admin.drift_warnings(&status.health).await;
     status.health.add_findings(drift);
     out.show(&status, |out| print_status(&status, out))
+}
+
+/// Returns the next step for a standby host that reaches no master. `masters` counts those that have responded.
+fn promotion_advice(
+    masters: Result<usize, &mqcontainer_admin::Error>,
+    namesrvs: &[String],
+    local_standby: &dyn Fn() -> Option<LocalStandby>,
+) -> Option<String> {
+    // Any other error is the answer of a NameServer, which says nothing about the masters.
+    if !matches!(masters, Ok(0) | Err(mqcontainer_admin::Error::NoNameServer { .. })) {
+        return None;
+    }
+    // `--namesrv` may name another cluster than the one that this host copies.
+    let host = local_standby().filter(|standby| is_same_cluster(&standby.namesrv, &namesrvs.join(";")))?.host;
+    Some(format!(
+        "host {host} is a standby, and no master was reached. If the main site is lost, run {} on host {host}. If it \
+         is only cut off, stop it first, or both sites will accept messages; see docs/operations/standby.md",
+        Advice::promote_standby()
+    ))
 }
 
 async fn fetch_status(admin: &AdminClient, brokers_min: usize) -> Result<Status, mqcontainer_admin::Error> {
@@ -230,6 +265,28 @@ impl Column {
             }
             Column::Host => state.host_name.clone().or_else(|| state.container.clone()),
             Column::Container => state.container.clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_standby_that_reaches_no_master_is_advised_to_promote() {
+        let standby = || Some(LocalStandby { host: "s".to_owned(), namesrv: "a:9876;b:9876".to_owned() });
+        let own = ["a:9876", "b:9876"].map(String::from);
+        let outage = mqcontainer_admin::Error::NoNameServer { attempts: "refused".to_owned() };
+        for masters in [Ok(0), Err(&outage)] {
+            let advice = promotion_advice(masters, &own, &standby).unwrap();
+            assert!(advice.contains("\"mqcontainer standby promote") && advice.contains("stop it first"), "{advice}");
+            assert_eq!(promotion_advice(masters, &own, &|| None), None);
+            assert_eq!(promotion_advice(masters, &["other:9876".to_owned()], &standby), None);
+        }
+        let other_error = mqcontainer_admin::Error::Unavailable("busy".to_owned());
+        for masters in [Ok(1), Err(&other_error)] {
+            assert_eq!(promotion_advice(masters, &own, &standby), None);
         }
     }
 }
