@@ -194,6 +194,13 @@ impl Config {
             declared_store if self.is_same_path(declared_store, store) => "it has now".to_owned(),
             declared_store => format!("in {}", declared_store.display()),
         };
+        // No list of hosts names a standby, so the advice below would not work there.
+        if self.is_standby_host() {
+            return format!(
+                "only until the container's next start, which brings it back with the messages {messages_location}; \
+                 during the promotion of a standby, this is expected and needs no action"
+            );
+        }
         format!(
             "only until the container's next start, which brings it back with the messages {messages_location}; to \
              make it permanent, remove {removal} at {location}{}",

@@ -35,6 +35,16 @@ fn try_on(host: &str, text: &str) -> Result<Config, String> {
 }
 
 #[test]
+fn the_removal_of_a_broker_from_a_standby_advises_no_edit() {
+    for (host, expected) in [("a", "to make it permanent"), ("s", "needs no action")] {
+        let config = try_on(host, FILE).unwrap();
+        let broker = &config.brokers[0];
+        let note = config.describe_remove_persistence(&broker.identity, &broker.store.root);
+        assert!(note.contains(expected), "{note}");
+    }
+}
+
+#[test]
 fn a_standby_has_a_learner_of_each_broker_and_no_server_for_clients() {
     for host in ["a", "s"] {
         let config = try_on(host, FILE).unwrap();
