@@ -141,6 +141,8 @@ impl Lite {
         if group.is_exclusive() || group.resets_offset_on_unsubscribe() {
             return Err(stale_handle_error());
         }
+        // A queue of the deleted topic would confirm an old handle, and the ack would skip a message of the new topic.
+        context.metadata.check_not_being_deleted(context.broker, header.topic)?;
         let queue_incarnation = context.broker.view.lite_queue_incarnation(&pair.topic);
         context.effects.push(LiteEffect::CheckAck(Arc::new(InheritedAck { request_id, delivery, queue_incarnation })));
         Ok(None)

@@ -20,7 +20,7 @@ use mqcontainer_protocol::headers::group_admin::{
 use mqcontainer_protocol::headers::slave::WITH_RECORDS_FIELD;
 use mqcontainer_protocol::ids::QueueId;
 use mqcontainer_protocol::metadata_rules::{apply_group_attribute_changes, check_group};
-use mqcontainer_protocol::topic_name;
+use mqcontainer_protocol::{lite, topic_name};
 
 use super::topics::{check_names_to_delete, requested_page};
 use crate::basics::context::BrokerContext;
@@ -203,6 +203,14 @@ pub(crate) fn clone_group_offset(
             consumer_state.offsets.topics_of(source).filter(|topic| !topic_name::is_retry(topic)).cloned().collect()
         }
     };
+    // The copy depends on the queues' ranges, which for a recreated topic may still be those of the deleted one. Check
+    // all topics first, so that a refused request copies nothing.
+    for topic in &topics {
+        let topic = lite::parent_or_self(topic);
+        if metadata.topics.get(topic).is_some() {
+            metadata.check_not_being_deleted(context, topic)?;
+        }
+    }
     for topic in topics {
         let source_topic_group = TopicGroup { topic: Arc::clone(&topic), group: source.into() };
         // The request's `offline` flag turns off the check of the source group's subscriptions.

@@ -10,6 +10,7 @@ mod admin;
 mod notifications;
 mod ownership;
 mod permissions;
+mod recreation;
 mod replicas;
 mod snapshots;
 mod unsubscribing;
