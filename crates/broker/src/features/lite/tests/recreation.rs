@@ -40,7 +40,8 @@ fn requests_that_move_offsets_are_refused_until_the_deletion_is_dispatched() {
         (request::CLONE_GROUP_OFFSET, "t", "g"),
         (request::CLONE_GROUP_OFFSET, "", "g"),
     ];
-    let body = r#"{"subscriptionSet":[{"action":"PARTIAL_ADD","clientId":"one","group":"g","topic":"t","liteTopicSet":["b"]}]}"#;
+    let body = r#"{"subscriptionSet":[
+        {"action":"PARTIAL_ADD","clientId":"one","group":"g","topic":"t","liteTopicSet":["b"]}]}"#;
     for (code, topic, group) in cases {
         let mut fixture = fixture_with_undispatched_deletions();
         let handle = fixture.handles["a0"].clone();
