@@ -171,7 +171,9 @@ impl Core {
                 return Ok(decode_query(context, command)?.into());
             }
             request::QUERY_CONSUMER_OFFSET => query_consumer_offset(self.consumer_view(), client, command),
-            request::UPDATE_CONSUMER_OFFSET => update_consumer_offset(metadata, consumer_state, context, command),
+            request::UPDATE_CONSUMER_OFFSET => {
+                update_consumer_offset(metadata, consumer_state, context, client, command)
+            }
             request::GET_MAX_OFFSET => max_offset(context, command),
             request::GET_MIN_OFFSET => min_offset(context, command),
             // A query for the max offsets of all queues.

@@ -73,6 +73,7 @@ pub(crate) fn update_consumer_offset(
     metadata: &mut Metadata,
     consumer_state: &mut ConsumerState,
     context: &BrokerContext,
+    client: &Client,
     command: &Command,
 ) -> Result<Command, Error> {
     let header = UpdateConsumerOffsetRequest::decode(&command.ext)?;
@@ -82,7 +83,9 @@ pub(crate) fn update_consumer_offset(
     let ConsumerState { promoted, offsets, .. } = &mut *consumer_state;
     let key = || (TopicGroup { topic: header.topic.into(), group: group.into() }, header.queue_id);
     // The offset may be one of the site that this broker has replaced. The consumer's next pull corrects it.
-    if promoted.is_active(context.time.wall) && promoted.correction(offsets, &key(), header.commit_offset).is_some() {
+    if promoted.is_active(context.time.wall)
+        && promoted.correction(offsets, &key(), client.connection, header.commit_offset).is_some()
+    {
         return Ok(ok());
     }
     let accepted =

@@ -167,7 +167,7 @@ impl PullHandler<'_> {
         if self.clients.consumers.get(&pull.group).is_some_and(|it| it.message_model == MessageModel::Broadcasting) {
             return promoted.on_broadcast_pull((pair, pull.queue), pull.connection, pull.from);
         }
-        promoted.on_pull(offsets, &(pair, pull.queue), pull.from)
+        promoted.on_pull(offsets, &(pair, pull.queue), pull.connection, pull.from)
     }
 
     /// Returns the tag filter or SQL92 filter of a pull, taken from its header or from its consumer's heartbeat.

@@ -10,9 +10,10 @@
 //! The table of consumer offsets carries a copy, so slave sync takes it to the replicas that join later. They do not
 //! learn which groups have pulled since, and so can only send a group back once more.
 //!
-//! A broadcasting consumer has no saved offset, and neither has a group whose commits the copy lacks. These are sent back
-//! to the end that the queue had at the promotion. They look like consumers that have started since, which then repeat
-//! messages, so this rule applies only for [`WATCH_MILLIS`].
+//! That does not cover a member of a group that returns later than another one, so each connection must also begin at the
+//! saved offset. A broadcasting consumer has none, and neither has a group whose commits the copy lacks. These are sent
+//! back to the end that the queue had at the promotion. All of them look like consumers that have started or reconnected
+//! since, which then repeat messages, so this rule applies only for [`WATCH_MILLIS`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use super::{ConsumerOffsets, OffsetTable, QueueOffsets, TopicGroup, table_from_file, table_to_file};
 use crate::tables::metadata::groups::is_system;
 
-/// How long after the promoted broker's first start it corrects consumers that have no offset in the copy.
+/// How long after the promoted broker's first start it checks where each connection begins.
 const WATCH_MILLIS: i64 = 3_600_000;
 
 /// The maximum number of entries in [`Watch::returned`]. At the limit, the watch ends.
@@ -42,13 +43,13 @@ pub(crate) struct PromotedOffsets {
     watch: Option<Watch>,
 }
 
-/// The state of the rule for consumers without an offset in the copy.
+/// The state of the rule for each connection.
 #[derive(Debug)]
 struct Watch {
     until: Millis,
     queue_ends: QueueEnds,
-    /// The groups, and the connections of broadcasting consumers, that need no further correction.
-    returned: BTreeSet<(GroupQueue, Option<ConnectionId>)>,
+    /// The connections that need no further correction in a queue.
+    returned: BTreeSet<(GroupQueue, ConnectionId)>,
 }
 
 impl Watch {
@@ -150,17 +151,18 @@ impl PromotedOffsets {
         &self,
         offsets: &ConsumerOffsets,
         key: &GroupQueue,
+        connection: ConnectionId,
         claimed: QueueOffset,
     ) -> Option<QueueOffset> {
         let (pair, queue) = key;
         let saved = offsets.get(&pair.topic, &pair.group, *queue);
-        if let Some(at_promotion) = self.awaited.get(key) {
-            return saved.filter(|saved| saved <= at_promotion && *saved < claimed);
+        if self.awaited.get(key).is_some_and(|at_promotion| saved <= Some(*at_promotion)) {
+            return saved.filter(|saved| *saved < claimed);
         }
         // Admin tools read at any offset in the name of a system group.
         let watch = self.watch.as_ref().filter(|_| !is_system(&pair.group))?;
         let end = watch.end_of(key);
-        let is_proven = claimed <= end || saved > Some(end) || watch.returned.contains(&(key.clone(), None));
+        let is_proven = claimed <= end || Some(claimed) <= saved || watch.returned.contains(&(key.clone(), connection));
         (!is_proven).then_some(saved.unwrap_or(end))
     }
 
@@ -169,13 +171,14 @@ impl PromotedOffsets {
         &mut self,
         offsets: &ConsumerOffsets,
         key: &GroupQueue,
+        connection: ConnectionId,
         from: QueueOffset,
     ) -> Option<QueueOffset> {
-        let correction = self.correction(offsets, key, from);
+        let correction = self.correction(offsets, key, connection, from);
         if correction.is_none() {
             self.awaited.remove(key);
             if let Some(watch) = &mut self.watch {
-                watch.returned.insert((key.clone(), None));
+                watch.returned.insert((key.clone(), connection));
             }
         }
         correction
@@ -190,13 +193,15 @@ impl PromotedOffsets {
     ) -> Option<QueueOffset> {
         let watch = self.watch.as_mut()?;
         let end = watch.end_of(&key);
-        (watch.returned.insert((key, Some(connection))) && from > end).then_some(end)
+        (watch.returned.insert((key, connection)) && from > end).then_some(end)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const FIRST: ConnectionId = ConnectionId(1);
 
     fn key(group: &str) -> (TopicGroup, QueueId) {
         (TopicGroup { topic: "t".into(), group: group.into() }, QueueId(0))
@@ -212,17 +217,18 @@ mod tests {
     fn a_group_is_sent_back_until_it_has_pulled_from_its_saved_offset() {
         let offsets = committed(10);
         let mut promoted = PromotedOffsets::new(&offsets);
-        assert_eq!(promoted.correction(&offsets, &key("g"), QueueOffset(15)), Some(QueueOffset(10)));
-        let pulls = [15, 15, 10, 15].map(|from| promoted.on_pull(&offsets, &key("g"), QueueOffset(from)));
+        assert_eq!(promoted.correction(&offsets, &key("g"), FIRST, QueueOffset(15)), Some(QueueOffset(10)));
+        let pulls = [15, 15, 10, 15].map(|from| promoted.on_pull(&offsets, &key("g"), FIRST, QueueOffset(from)));
         assert_eq!(pulls, [Some(QueueOffset(10)), Some(QueueOffset(10)), None, None]);
     }
 
     #[test]
     fn a_restart_rewinds_only_the_groups_that_have_not_moved_on() {
         let promoted = PromotedOffsets::new(&committed(10));
-        let corrections = [7, 10, 11].map(|saved| promoted.correction(&committed(saved), &key("g"), QueueOffset(15)));
+        let corrections =
+            [7, 10, 11].map(|saved| promoted.correction(&committed(saved), &key("g"), FIRST, QueueOffset(15)));
         assert_eq!(corrections, [Some(QueueOffset(7)), Some(QueueOffset(10)), None]);
-        assert_eq!(promoted.correction(&committed(10), &key("new"), QueueOffset(15)), None);
+        assert_eq!(promoted.correction(&committed(10), &key("new"), FIRST, QueueOffset(15)), None);
     }
 
     /// Returns the state after a start with a file in which the queue ends at 12, and `g` is at 10.
@@ -245,7 +251,7 @@ mod tests {
 
         for (now, end, expected) in [(1, 20, 12), (2, 5, 5), (WATCH_MILLIS, 20, 20)] {
             let second = PromotedOffsets::from(&PromotionFile::new(Millis(now), &copy, ending_at(end)));
-            let corrections = ["g", "new"].map(|group| second.correction(&copy, &key(group), QueueOffset(25)));
+            let corrections = ["g", "new"].map(|group| second.correction(&copy, &key(group), FIRST, QueueOffset(25)));
             assert_eq!(corrections, [Some(QueueOffset(10)), Some(QueueOffset(expected))], "{now}");
         }
         assert!(copy.set_promotion(&Arc::new(PromotionFile::new(Millis(1), &master, ending_at(20)))));
@@ -254,15 +260,26 @@ mod tests {
     #[test]
     fn a_group_without_an_offset_is_sent_back_to_the_end_of_the_copy() {
         let (mut promoted, mut offsets) = (started(), committed(10));
-        let mut pull = |group, from| promoted.on_pull(&offsets, &key(group), QueueOffset(from)).map(|it| it.0);
+        let mut pull = |group, from| promoted.on_pull(&offsets, &key(group), FIRST, QueueOffset(from)).map(|it| it.0);
         assert_eq!([15, 15, 12, 15].map(|from| pull("new", from)), [Some(12), Some(12), None, None]);
         assert_eq!([15, 10, 15].map(|from| pull("g", from)), [Some(10), None, None]);
         assert_eq!(pull("TOOLS_CONSUMER", 15), None);
-        // After a restart, only a commit beyond that end shows that the group has returned.
-        for (saved, expected) in [(11, Some(QueueOffset(11))), (13, None)] {
+        // After a restart, the group continues at its saved offset.
+        for (saved, expected) in [(11, Some(QueueOffset(11))), (13, Some(QueueOffset(13))), (15, None)] {
             offsets.commit(Millis(0), "t", "new", QueueId(0), QueueOffset(saved));
-            assert_eq!(started().correction(&offsets, &key("new"), QueueOffset(15)), expected);
+            assert_eq!(started().correction(&offsets, &key("new"), FIRST, QueueOffset(15)), expected);
         }
+    }
+
+    #[test]
+    fn a_member_that_returns_after_another_is_sent_back_too() {
+        let (mut promoted, late) = (started(), ConnectionId(2));
+        assert_eq!(promoted.on_pull(&committed(10), &key("g"), FIRST, QueueOffset(10)), None);
+        let offsets = committed(13);
+        assert_eq!(promoted.correction(&offsets, &key("g"), FIRST, QueueOffset(15)), None);
+        assert_eq!(promoted.correction(&offsets, &key("g"), late, QueueOffset(15)), Some(QueueOffset(13)));
+        let pulls = [15, 13, 15].map(|from| promoted.on_pull(&offsets, &key("g"), late, QueueOffset(from)));
+        assert_eq!(pulls, [Some(QueueOffset(13)), None, None]);
     }
 
     #[test]
@@ -279,8 +296,8 @@ mod tests {
         let (mut promoted, offsets) = (started(), committed(10));
         assert!(promoted.is_active(Millis(WATCH_MILLIS)));
         assert_eq!(promoted.on_broadcast_pull(key("all"), ConnectionId(1), QueueOffset(15)), None);
-        assert_eq!(promoted.on_pull(&offsets, &key("new"), QueueOffset(15)), None);
-        let pulls = [15, 10].map(|from| promoted.on_pull(&offsets, &key("g"), QueueOffset(from)));
+        assert_eq!(promoted.on_pull(&offsets, &key("new"), FIRST, QueueOffset(15)), None);
+        let pulls = [15, 10].map(|from| promoted.on_pull(&offsets, &key("g"), FIRST, QueueOffset(from)));
         assert_eq!(pulls, [Some(QueueOffset(10)), None]);
         assert!(!promoted.is_active(Millis(WATCH_MILLIS)));
         assert!(PromotionFile::from_json(b"").is_none());
