@@ -1,6 +1,7 @@
 //! The generation of each broker name. Routes never mix two generations, and no registration displaces a registered
-//! replica of another one. The name passes to a newer generation once the present one has left, but to an older one only
-//! at an operator's request, or if the operator has replaced the store of one of its replicas.
+//! replica of another one. The name passes to a newer generation once the present one has left. An older one, or one that
+//! has run beside the present master, gets it only at an operator's request, or if the operator has replaced the store of
+//! one of the present replicas.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,6 +18,9 @@ pub(super) struct NameGeneration {
     pub(super) generation: Generation,
     /// The replicas of the present generation ask for these addresses, and so learn of the conflict.
     pub(super) refused: VecDeque<String>,
+    /// The last newer generation that was refused while the present one had a master. It may be a forgotten drill, which
+    /// must not inherit the name when a network fault separates this NameServer from production.
+    pub(super) rival: Option<Generation>,
 }
 
 impl Table {
@@ -39,15 +43,19 @@ impl Table {
             return Ok(());
         }
         let may_take_over = self.may_take_over(registration, present, now);
+        let has_master = self.members(name).iter().any(|(id, _)| *id == MASTER);
         let entry = self.generations.entry(name.as_str().into()).or_default();
         if !may_take_over {
+            if has_master && generation.has_higher_counter(present) {
+                entry.rival = Some(*generation);
+            }
             if entry.refused.len() >= REFUSED_MAX {
                 entry.refused.pop_front();
             }
             entry.refused.push_back(address.clone());
             return Err(RegistrationError::OtherGeneration { name: name.clone(), present, refused: *generation });
         }
-        entry.generation = *generation;
+        (entry.generation, entry.rival) = (*generation, None);
         self.missing.forget(name);
         self.elected_masters.remove(name);
         self.data_holders.remove(name.as_str());
@@ -67,7 +75,8 @@ impl Table {
         let missing = self.missing.0.get(name).map_or(&[][..], |group| &group.replicas);
         let is_known = !members.is_empty() || missing.iter().any(|replica| replica.addresses.internal == *address);
         let awaits_master = missing.iter().any(|replica| replica.id == MASTER && now < replica.awaited_until);
-        is_known || registration.generation.has_higher_counter(present) && !awaits_master
+        let is_rival = self.generations.get(name).is_some_and(|entry| entry.rival == Some(registration.generation));
+        is_known || registration.generation.has_higher_counter(present) && !awaits_master && !is_rival
     }
 }
 
@@ -124,6 +133,20 @@ mod tests {
         let mut table = restarted(&table);
         assert!(!register(&mut table, 4, OLD.next(7), 0), "the master is still awaited");
         assert!(register(&mut table, 4, OLD.next(7), 60));
+    }
+
+    #[test]
+    fn a_generation_that_has_run_beside_the_master_does_not_inherit_the_name() {
+        let mut table = Table::default();
+        assert!(register(&mut table, 1, OLD, 0));
+        assert!(!register(&mut table, 4, OLD.next(7), 0));
+        table.on_connection_closed(ConnectionId(1), &Rules::default());
+        assert!(!register(&mut table, 4, OLD.next(7), 600));
+        assert!(register(&mut table, 1, OLD, 600));
+
+        table.on_connection_closed(ConnectionId(1), &Rules::default());
+        assert!(table.forget_missing("b"));
+        assert!(register(&mut table, 4, OLD.next(7), 600));
     }
 
     #[test]
