@@ -1,9 +1,11 @@
 //! Tests of a store that repairs its log from another replica's. The tests play the broker, which carries the bytes.
 
+use std::path::PathBuf;
+
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::{Disk as _, OpenMode};
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::store::{AppendError, DamageStatus, Event, ReadError, ReadMode, ReadRequest};
+use mqcontainer::store::{AppendError, CommitOffsetSource, DamageStatus, Event, ReadError, ReadMode, ReadRequest};
 
 use crate::disk::Crash;
 use crate::runner;
@@ -335,6 +337,65 @@ fn a_placeholder_that_has_lost_its_mark_is_still_repaired() {
         repair(master, healthy);
         assert_whole(master, healthy);
     }
+}
+
+#[test]
+fn a_placeholder_that_has_lost_its_mark_stays_listed_until_it_is_dispatched() {
+    let master = &CHECKSUMMED.master();
+    let slave = &mut CHECKSUMMED.slave_of(master);
+    flip_bit(slave, 8, BODY_AT, 0);
+    rebuild(slave);
+    slave.stop();
+    flip_bit(slave, 8, PREPARED_OFFSET_AT, 0);
+    let is_derived = |file: &&PathBuf| !file.starts_with(path("commitlog")) && **file != path("lostMessages");
+    slave.disk.paths().iter().filter(is_derived).for_each(|file| slave.disk.delete_durably(file));
+    slave.options.commit_offset_source = Some(CommitOffsetSource::Unknown);
+    slave.open();
+    slave.store().follow_master();
+    slave.run_until_idle();
+    assert!(slave.view().dispatched().0 <= master.model[8].physical_offset);
+    repair(slave, master);
+    slave.store().commit(master.view().log_range().1);
+    slave.run_until_idle();
+    assert_whole(slave, master);
+}
+
+#[test]
+fn a_slave_keeps_the_right_entry_of_a_record_whose_queue_offset_is_damaged() {
+    let master = &CHECKSUMMED.master();
+    let slave = &mut CHECKSUMMED.slave_of(master);
+    flip_bit(slave, 9, QUEUE_OFFSET_AT + 5, 0);
+    assert!(read(slave, "t0", 9).unwrap_err().is_awaiting_repair());
+    slave.run_until_idle();
+    let copy = master.view().inspect_log(PhysicalOffset(0)..PhysicalOffset(i64::MAX)).unwrap().unwrap();
+    slave.store().compare(copy, 0);
+    while !slave.view().findings().is_empty() {
+        slave.collect_jobs();
+        slave.run_job(0);
+        // If the slave were elected now, it would assign a lower offset for the second time.
+        assert_eq!(slave.view().queue_range("t0", QueueId(0)).max.0, 10);
+    }
+    assert_whole(slave, master);
+}
+
+#[test]
+fn the_first_record_is_suspected_if_its_topic_and_the_name_of_its_checksum_are_damaged() {
+    let master = &CHECKSUMMED.master();
+    let slave = &mut CHECKSUMMED.slave_of(master);
+    slave.stop();
+    flip_bit(slave, 0, TOPIC_END_AT, 1);
+    flip_bit(slave, 0, master.model[0].end - 15, 0);
+    forget_checksummed_ranges(slave);
+    delete_all_derived_files(slave);
+    slave.open();
+    slave.store().follow_master();
+    slave.run_until_idle();
+    assert!(slave.view().findings().iter().any(|it| it.range.start.0 == 0 && it.range.end.0 == master.model[0].end));
+    // The record is in the queue of "t2", but now claims to belong to "t6".
+    flip_bit(slave, 0, TOPIC_END_AT, 2);
+    repair(slave, master);
+    assert_whole(slave, master);
+    assert_eq!(slave.view().queue_range("t2", QueueId(0)).max.0, 0);
 }
 
 #[test]

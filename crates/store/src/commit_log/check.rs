@@ -129,6 +129,9 @@ impl CommitLog {
             Checksum::Mismatch if position == self.start() || self.damage.at(position + -1).is_some() => {
                 DamagedRange::new(DamageKind::Suspect, range)
             }
+            Checksum::Absent if checksum::has_damaged_name(record.bytes) && position == self.start() => {
+                DamagedRange::new(DamageKind::Suspect, range)
+            }
             // Either the record is damaged, or its master was the first not to write checksums.
             found
                 if (found == Checksum::Mismatch || may_have_lost_checksum(record))

@@ -37,6 +37,13 @@ pub fn verify(record: &[u8]) -> Checksum {
     }
 }
 
+/// Returns whether a record ends with a trailer whose name has one or two wrong bytes.
+pub(crate) fn has_damaged_name(record: &[u8]) -> bool {
+    record.last_chunk::<TRAILER_BYTES>().is_some_and(|trailer| {
+        matches!(trailer.iter().zip(TRAILER_PREFIX).filter(|(found, expected)| found != expected).count(), 1 | 2)
+    })
+}
+
 /// Returns whether a record has a trailer that would not match even if the body were intact. The body's stored CRC
 /// stands in for the body.
 pub(crate) fn shows_damage_outside_body(record: &RecordView<'_>) -> bool {

@@ -165,13 +165,25 @@ impl RepairTarget<'_> {
         disk: &dyn Disk,
         effects: &mut RepairEffects,
     ) -> Result<(), Error> {
-        for place in places_of(damaged).into_iter().filter(|place| !right_places.contains(place)) {
-            let Some(queue) = self.queue_of(place) else { continue };
+        let claimed = places_of(damaged);
+        // The record may have been damaged again since its dispatch, so any queue can end with its entry.
+        for queue in self.reader.queues.all() {
+            let right_place = right_places.iter().find(|it| it.topic == &*queue.topic && it.queue == queue.id);
+            if let Some(&place) = right_place
+                && (claimed.contains(&place) || self.is_in_place(damaged, place)?)
+            {
+                continue;
+            }
             // On a master, consumers may have passed the entry, so its offset must stay used.
             if let Some(dropped) = queue.withdraw(damaged.physical_offset, is_following) {
                 effects.tail_growth -= dropped;
                 effects.queues_to_trim.push(queue);
-            } else if self.is_in_place(damaged, place)? {
+            }
+        }
+        for place in claimed.into_iter().filter(|place| !right_places.contains(place)) {
+            if let Some(queue) = self.queue_of(place)
+                && self.is_in_place(damaged, place)?
+            {
                 self.set_entry(&queue, place.offset, ConsumeQueueEntry::BLANK, disk, effects)?;
             }
         }

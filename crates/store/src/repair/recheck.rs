@@ -89,6 +89,8 @@ impl RepairTarget<'_> {
         }
         let record = match piece {
             Piece::Record(record) if record.physical_offset < log.dispatched() => record,
+            // This is what a placeholder looks like when further damage has removed its mark.
+            Piece::Record(record) if !dispatcher::has_queue_offset(record) => return Ok(finding.is_confirmed),
             _ => return Ok(finding.is_confirmed || finding.kind == DamageKind::Corrupt),
         };
         if finding.is_confirmed {
