@@ -1,11 +1,17 @@
 //! Runs the first group with damage to one replica's log (`brokers/damage/`).
 
+use mqcontainer::protocol::ids::PhysicalOffset;
+
 use super::{FAULTS_FROM, FAULTS_UNTIL, Scenario, World};
 use crate::brokers::damage::{DamagedGroup, Reference, Roles, run_seeds};
 use crate::support::rng::SeededRng;
 
 impl DamagedGroup for World {
     const FAULTS_MILLIS: i64 = FAULTS_UNTIL;
+
+    fn unprotected_from(&self, keeper: usize) -> Option<PhysicalOffset> {
+        self.first_acknowledged_without(keeper)
+    }
 
     fn check_recovered(&self) -> Result<(), String> {
         self.recovery_problem().map_or(Ok(()), Err)

@@ -208,6 +208,13 @@ impl World {
         }
     }
 
+    /// Returns the position of the first acknowledged message after the last one that `broker` has acknowledged too.
+    pub fn first_acknowledged_without(&self, broker: usize) -> Option<PhysicalOffset> {
+        let newest_first = self.mode.oracle.acknowledged.iter().rev();
+        let without = newest_first.take_while(|message| !message.holders.contains(&broker));
+        without.map(|message| message.physical_offset).min()
+    }
+
     /// Checks that a restarted broker still has the messages that it acknowledged, unless a power failure excuses the
     /// loss.
     pub fn check_losses_after_restart(&mut self, broker: usize) {

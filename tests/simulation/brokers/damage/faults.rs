@@ -81,6 +81,7 @@ impl Injector {
     fn damage(&mut self, group: &mut impl DamagedGroup, coverage: &mut Coverage) -> bool {
         let dir = group.store_dir(self.roles.victim);
         let has_own_store = group.has_own_store(self.roles.victim);
+        let protected_end = group.unprotected_from(self.roles.keeper).map_or(usize::MAX, index_of);
         let reference = group.reference();
         let records = &reference.records;
         let first = records.partition_point(|record| record.range.start < self.flushed.start);
@@ -100,7 +101,7 @@ impl Injector {
         let len = if is_zeroed { BLOCK_BYTES[self.rng.index(BLOCK_BYTES.len())] } else { 1 };
         let range = at - at % len..at - at % len + len;
         let path = dir.log_file(at);
-        if range.end > records[end - 1].range.end || dir.disk.durable_content(&path).is_none() {
+        if range.end > records[end - 1].range.end.min(protected_end) || dir.disk.durable_content(&path).is_none() {
             return false;
         }
         let in_file = range.start % dir.file_bytes();

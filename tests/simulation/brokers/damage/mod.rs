@@ -15,6 +15,8 @@ mod verification;
 
 use std::collections::BTreeMap;
 
+use mqcontainer::protocol::ids::PhysicalOffset;
+
 use crate::brokers::cluster::StoreDir;
 use crate::brokers::older_tables::ReplicaGroup;
 use crate::runner;
@@ -67,6 +69,11 @@ pub trait DamagedGroup: ReplicaGroup {
 
     /// Ends the faults, in an HA mode that has not scheduled their end.
     fn stop_faults(&mut self) {}
+    /// Returns the position from which the keeper has taken no part in acknowledging messages. An election does not
+    /// wait for the keeper because of those, so damage to them can cost their only reliable copy.
+    fn unprotected_from(&self, _keeper: usize) -> Option<PhysicalOffset> {
+        None
+    }
     /// Checks that the load has finished and that all members have caught up.
     fn check_recovered(&self) -> Result<(), String>;
     /// Runs the world's final checks, which look for every acknowledged message.
