@@ -160,9 +160,7 @@ impl Core {
                 self.ha.term_state.pending_writes.insert(to);
                 return Ok(Outcome::Deferred);
             }
-            request::LOCK_BATCH_MQ => {
-                return deferred(lock_queues(clients, ha, context, to, command, actions));
-            }
+            request::LOCK_BATCH_MQ => return deferred(lock_queues(clients, ha, context, to, command, actions)),
             request::QUERY_MESSAGE
             | request::VIEW_MESSAGE_BY_ID
             | request::SEARCH_OFFSET_BY_TIMESTAMP
