@@ -6,7 +6,7 @@
 //! offset, and ignores a commit.
 //!
 //! The offsets at the promotion are kept in a file that never changes. A committed offset above them proves that the
-//! group has returned, so a restart neither forgets a group that is still away nor rewinds one that has moved on.
+//! group has returned, so after a restart this rule still applies to the groups that are away.
 //! The table of consumer offsets carries a copy, so slave sync takes it to the replicas that join later. They do not
 //! learn which groups have pulled since, and so can only send a group back once more.
 //!
