@@ -334,6 +334,8 @@ fn the_page_and_status_name_a_host_that_is_down() {
     let builder = Cluster::builder(Mode::Dledger).brokers(&["a", "b"]);
     let mut cluster = builder.settings("container.masters.route_wait = 0").start();
     cluster.host("c").run("maintenance on --yes").ok();
+    // The first elections may put both masters on one host, which would be a second problem on the page.
+    cluster.shell().ok("broker rebalance");
     browser.check("open", json!({ "url": format!("http://{}/", cluster.host("a").http()) }));
     browser.check("hostInMaintenance", json!(env!("CARGO_PKG_VERSION")));
 
