@@ -203,7 +203,12 @@ fn slow_a_late_native_slave_learns_the_max_offsets_of_a_java_master() {
     assert!(files(&slave_broker).first() > files(&master_broker).first(), "{:?}\n{}", files(&master_broker), logs());
     // The slave saves the master's max offsets in its `queueEnds` file. It must have a line `maxOffset queueId topic`
     // for each non-empty queue of the master.
-    let reported_ends = fs::read_to_string(slave_broker.store.join("queueEnds")).unwrap_or_default();
+    let read_ends = || fs::read_to_string(slave_broker.store.join("queueEnds")).ok();
+    let reported_ends = read_ends().unwrap_or_else(|| {
+        // Java needs one query per queue. On a busy machine, the slave stops waiting for them, and saves them later.
+        assert!(slave_server.logs().contains("the master has not reported the max offsets"), "{}", logs());
+        eventually("the slave has saved the max offsets", read_ends)
+    });
     let queues = fs::read_dir(master_broker.store.join("consumequeue")).unwrap().flat_map(|topic| {
         let topic = topic.unwrap();
         let name = topic.file_name().into_string().unwrap();
