@@ -22,11 +22,7 @@ const MAIN_SITE: [&str; 3] = ["a", "b", "c"];
 fn start_with_standby() -> Cluster {
     let mut cluster = Cluster::builder(Mode::Dledger).proxies().settings("container.masters.route_wait = 0").start();
     cluster.shell().ok("topic create t --queues 1");
-    cluster.add_host("s", 8);
-    cluster.edit("hosts.s.standby = true");
-    cluster.shell().run("reload --all").expect(0, "skipped the standby s");
-    cluster.host_mut("s").start();
-    cluster.await_complete_standby();
+    cluster.add_standby("s", 8);
     cluster
 }
 

@@ -235,6 +235,15 @@ const checks = {
     await see('.health.error h1', /^Clients cannot send/);
   },
 
+  async completeStandby() {
+    await see('table.standbys tr.ok', /^s127.*connected0\.0 s$/);
+  },
+
+  async absentStandby() {
+    await see('table.standbys tr.warning', /^s127.*absent(at least )?[1-9]\d*\.\d s$/);
+    await see('.health.warning', /Clients can send and receive.*the standby s is absent/);
+  },
+
   async gapInTheLag() {
     await see('.health.ok', '3 of 3 replicas serving');
     await page.waitForFunction(() => /M.*M/.test(document.querySelector('.tile.lag .line').getAttribute('d')));

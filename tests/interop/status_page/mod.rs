@@ -348,3 +348,15 @@ fn the_page_and_status_name_a_host_that_is_down() {
     cluster.host_mut("b").kill();
     browser.check("majorityLost", Value::Null);
 }
+
+#[test]
+fn the_page_shows_the_lag_of_a_standby() {
+    let Some(mut browser) = Browser::start() else { return };
+    let mut cluster = Cluster::builder(Mode::Dledger).start();
+    cluster.add_standby("s", 8);
+    browser.check("open", json!({ "url": format!("http://{}/", cluster.host("a").http()) }));
+    browser.check("completeStandby", Value::Null);
+
+    cluster.host_mut("s").kill();
+    browser.check("absentStandby", Value::Null);
+}

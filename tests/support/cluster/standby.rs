@@ -10,6 +10,16 @@ use crate::{DEADLINE, free_port};
 const FAILED: i32 = 2;
 
 impl Cluster {
+    /// Adds a standby to the running cluster, and waits until it has everything.
+    #[track_caller]
+    pub fn add_standby(&mut self, name: &str, id: usize) {
+        self.add_host(name, id);
+        self.edit(&format!("hosts.{name}.standby = true"));
+        self.shell().run("reload --all").expect(0, &format!("skipped the standby {name}"));
+        self.host_mut(name).start();
+        self.await_complete_standby();
+    }
+
     /// Waits until `status` succeeds, and finds that the standby has everything.
     #[track_caller]
     pub fn await_complete_standby(&self) {
