@@ -418,7 +418,8 @@ async fn start_namesrv(
     let handle =
         mqcontainer_namesrv::start_embedded(options.into(), &embedding, credentials, env, port_table.transport())
             .await?;
-    let service = reachability.gate_name_server(handle.with_networks(options.networks.clone()), Arc::clone(&env.clock));
+    let service =
+        reachability.gate_name_server(handle.with_networks(options.networks.clone()), config, Arc::clone(&env.clock));
     let admission = Admission::new(Port::NameServer, AdmissionLimits::default(), Arc::clone(&env.clock));
     let port_table =
         port_table.with_guard(access.create_server_guard(Port::NameServer, NAMESRV_OWNER, &config.security.namesrv));

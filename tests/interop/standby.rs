@@ -35,8 +35,11 @@ fn slow_stock_clients_move_to_the_standby_and_back() -> TestResult<()> {
     // The first call builds the programs, for which it needs this machine's network.
     let Some(java) = toolchain::java().filter(|_| !skip_with_java_peer()) else { return Ok(()) };
     let Some(grpc_command) = Language::Java.command() else { return Ok(()) };
-    let mut remoting_command = jvm(&java.client_5_5_0);
-    remoting_command.args(["-Duser.home=.", "LineClient"]);
+    let remoting_command = || {
+        let mut command = jvm(&java.client_5_5_0);
+        command.args(["-Duser.home=.", "LineClient"]);
+        command
+    };
     run_isolated(|| {
         let runtime = tokio::runtime::Runtime::new()?;
         let network = runtime.block_on(async { Network::create(0, STANDBY.0) })?;
@@ -49,7 +52,8 @@ fn slow_stock_clients_move_to_the_standby_and_back() -> TestResult<()> {
         cluster.shell().ok("topic create events --queues 1");
 
         // The standby's ports stay closed until its promotion, so clients may list it in advance.
-        let remoting = start_program(&cluster, "remoting", remoting_command, cluster.namesrvs());
+        let all_namesrvs = cluster.namesrvs();
+        let remoting = start_program(&cluster, "remoting", remoting_command(), all_namesrvs.clone());
         let producer = remoting.client("producer", "orders", &[("poll", "1000")]);
         let consumer = remoting.client("push", "orders", &[("group", "billing"), ("poll", "1000")]);
         await_bodies(&consumer, send(&producer, "copied", 5));
@@ -62,7 +66,7 @@ fn slow_stock_clients_move_to_the_standby_and_back() -> TestResult<()> {
         set_link(&network, LinkCondition::BLOCKED);
         await_bodies(&consumer, send(&producer, "lost", 5));
         cluster.shell().json_when("status", |status| status["standbys"][0]["is_connected"] == false);
-        let old_ip = cluster.host("a").ip();
+        let (old_ip, former_file) = (cluster.host("a").ip(), fs::read(cluster.host("a").file.path())?);
         MAIN_SITE.into_iter().for_each(|name| cluster.host_mut(name).kill());
         // The consumer must not reach the new site before that has written past its offset.
         remoting.signal(Signal::STOP);
@@ -80,12 +84,22 @@ fn slow_stock_clients_move_to_the_standby_and_back() -> TestResult<()> {
         let received = grpc.client("simple", "events", &[("group", "audit")]).receive(1, "30");
         assert_eq!(&received[0]["body"], "unconsumed");
 
+        // The old site returns by itself, and its NameServers must not keep a new client from the promoted one.
         set_link(&network, LONG_DISTANCE);
+        for name in MAIN_SITE {
+            fs::write(cluster.host(name).file.path(), &former_file)?;
+            cluster.host_mut(name).start();
+        }
+        let newcomer = start_program(&cluster, "newcomer", remoting_command(), all_namesrvs);
+        await_bodies(&consumer, send(&newcomer.client("producer", "orders", &[]), "late", 1));
+        MAIN_SITE.into_iter().for_each(|name| cluster.host_mut(name).kill());
+        cluster.share_file_of("d");
+
         cluster.rejoin_as_standby("a", 0, &old_ip);
         cluster.switch_to_standby("a", &["d"]);
         await_bodies(&consumer, send(&producer, "back", 5));
         let stored = BTreeSet::from_iter(cluster.shell().ok("read orders").lines().map(str::to_owned));
-        let expected = [bodies("copied", 5), bodies("new", 10), bodies("back", 5)];
+        let expected = [bodies("copied", 5), bodies("new", 10), bodies("late", 1), bodies("back", 5)];
         assert_eq!(stored, expected.into_iter().flatten().collect());
         Ok(())
     })

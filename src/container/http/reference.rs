@@ -88,8 +88,8 @@ const ROUTES: &[Route] = &[
         handler: Handler::Servingz,
         summary: Some("200 unless this host is cut off from its cluster; for load balancers"),
         purpose: "The probe for load balancers. It fails on a standby, while this host is \
-                  [cut off](health.md#hosts-that-are-cut-off), and while all its replicas wait for an operator and have no \
-                  master. It does not fail merely because a broker has no master. \
+                  [cut off](health.md#hosts-that-are-cut-off), and while all its replicas wait for an operator and no \
+                  broker has a master. It does not fail merely because a broker has no master. \
                   `/servingz?replicas=ready` is for Kubernetes, where one probe decides on both clients and rollouts. It \
                   also requires `/readyz` to succeed. Once that has happened, it ignores the replicas of brokers that \
                   have no master.",

@@ -150,23 +150,13 @@ impl ContainerRoutes {
         let (status, body) = match (standing, http::query_parameter(query, "replicas").as_deref()) {
             (_, Some(other)) if other != "ready" => (400, "the only value of replicas is ready\n"),
             (_, None) if self.scraper.config.is_standby_host() => (503, "standby: this host serves no clients\n"),
-            (_, None) if self.has_nothing_to_serve() => (503, "no broker runs here or has a master; see /readyz\n"),
+            (_, None) if verdict.has_nothing_to_serve => (503, "no broker runs here or has a master; see /readyz\n"),
             (Standing::CutOff, _) => (503, "cut off: this host reaches no other host and no master\n"),
             (Standing::Waiting, _) => (503, "waiting: this host has reached no other host and no master yet\n"),
             (Standing::Serving, Some(_)) if !self.are_replicas_ready() => (503, "not ready; /readyz has the reason\n"),
             (Standing::Serving, _) => (200, "serving\n"),
         };
         HttpResponse { status, content_type: HttpResponse::TEXT, body: body.to_owned().into() }
-    }
-
-    /// The hosts of a site that has been replaced reach each other, but all their replicas stay out.
-    fn has_nothing_to_serve(&self) -> bool {
-        let (brokers, verdict) = (self.supervisor.brokers(), self.scraper.process_status.reachability.verdict());
-        let is_lost = |broker: &BrokerStatus| {
-            matches!(broker.state, State::Failed { restart_at: None, .. })
-                && verdict.lacks_master(&broker.identity.name)
-        };
-        !brokers.is_empty() && brokers.iter().all(is_lost)
     }
 
     /// Like `/readyz`, but ignores a broker without a master, which would make all hosts of its replicas unready at once.

@@ -25,6 +25,7 @@ use tokio::time::MissedTickBehavior;
 use super::observations::{Listing, Observations, Outcome, ServerKind, ThisHost};
 use super::verdict::{Standing, Verdict};
 use crate::container::shared::Shared;
+use crate::container::supervisor::status::State;
 use crate::container::{BrokerStatus, CONTAINER_OWNER, Supervisor};
 
 const ROUND: Duration = Duration::from_secs(1);
@@ -77,7 +78,7 @@ pub(crate) fn start(
 
 /// Without a cluster file, only the layout that one would describe counts, as the Helm chart writes it. Other containers
 /// may have no peer that could take their clients.
-fn is_monitored(config: &Config) -> bool {
+pub(super) fn is_monitored(config: &Config) -> bool {
     let name_server_hosts = config.container.namesrv_addrs.iter().map(|address| HostPort::split(address).host_text);
     // A standby has no clients to turn away.
     config.cluster_host.is_some() && !config.is_standby_host()
@@ -134,7 +135,11 @@ impl Monitor {
             trusts_routes: security.namesrv.requires_credentials || self.broker_client.access_key().is_none(),
             ..ThisHost::default()
         };
-        for broker in self.supervisor.brokers() {
+        let brokers = self.supervisor.brokers();
+        this_host.awaits_operator = !brokers.is_empty()
+            && brokers.iter().all(|broker| matches!(broker.state, State::Failed { restart_at: None, .. }))
+            && self.config.brokers.iter().all(Broker::uses_elections);
+        for broker in brokers {
             if let Some(config) = self.supervisor.last_config(&broker.identity).filter(|_| broker.state.is_ready()) {
                 let is_configured_slave = config.role == Role::Slave && !config.uses_elections();
                 this_host.has_working_master |=
@@ -187,7 +192,7 @@ impl Monitor {
         if let Some(proxy) = &self.proxy {
             proxy.set_silent_brokers(&verdict.silent_brokers);
             proxy.set_slow_brokers(&verdict.slow_brokers);
-            proxy.set_cut_off(verdict.standing != Standing::Serving);
+            proxy.set_cut_off(verdict.standing != Standing::Serving || verdict.has_nothing_to_serve);
         }
         let reachability = &self.shared.process_status.reachability;
         reachability

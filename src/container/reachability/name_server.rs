@@ -1,4 +1,5 @@
-//! Sends the stock clients of a cut-off NameServer to another one. They keep their routes meanwhile.
+//! Sends the stock clients of a NameServer to another one if it is cut off or has no brokers, as on the hosts of a site
+//! that has been replaced. They keep their routes meanwhile.
 //!
 //! A query is refused as after a restart ([`Refusals`]). Go's client instead loses its connection at once, because it
 //! repeats a query at the next NameServer only if it got no response. Idle connections are closed too, so that a client
@@ -8,17 +9,20 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_config::Config;
 use mqcontainer_env::Clock;
-use mqcontainer_namesrv::Refusals;
+use mqcontainer_namesrv::{Handle, Refusals};
 use mqcontainer_protocol::body::reachability::CUT_OFF_FIELD;
-use mqcontainer_protocol::codes::{language, request};
+use mqcontainer_protocol::codes::{language, request, response};
 use mqcontainer_protocol::command::{Command, FLAG_FROM_PROXY};
 use mqcontainer_protocol::topic_name::SYNC_BROKER_MEMBER_PREFIX;
 use mqcontainer_remoting::{Connection, ConnectionId, Request, Service};
 
 use super::Reachability;
+use super::monitor::is_monitored;
 
-const REMARK: &str = "this NameServer reaches no master and no other host; try another one";
+const CUT_OFF_REMARK: &str = "this NameServer reaches no master and no other host; try another one";
+const NO_BROKERS_REMARK: &str = "no broker is registered with this NameServer; try another one";
 
 /// The stock clients that have asked the NameServer for routes.
 #[derive(Default)]
@@ -48,24 +52,64 @@ impl RouteClients {
     }
 }
 
-struct GatedNameServer<S> {
-    name_server: S,
+#[derive(Clone)]
+struct GatedNameServer {
+    name_server: Handle,
     reachability: Arc<Reachability>,
     clock: Arc<dyn Clock>,
+    /// Only the monitor closes the connections of refused clients.
+    is_monitored: bool,
 }
 
 impl Reachability {
-    /// Returns a service that passes requests to `name_server`, except for those that a cut-off host turns away.
+    /// Returns a service that passes requests to `name_server`, except for those that this host turns away.
     pub(crate) fn gate_name_server(
         self: &Arc<Self>,
-        name_server: impl Service + 'static,
+        name_server: Handle,
+        config: &Config,
         clock: Arc<dyn Clock>,
     ) -> Arc<dyn Service> {
-        Arc::new(GatedNameServer { name_server, reachability: Arc::clone(self), clock })
+        let (reachability, is_monitored) = (Arc::clone(self), is_monitored(config));
+        Arc::new(GatedNameServer { name_server, reachability, clock, is_monitored })
     }
 }
 
-impl<S: Service> Service for GatedNameServer<S> {
+impl GatedNameServer {
+    /// Returns the response to a query from a client in `client_language`, and arranges for its connection to close.
+    fn refuse(&self, connection: &Connection, client_language: u8, remark: &'static str) -> Command {
+        if client_language == language::GO {
+            // Closing discards the response.
+            connection.close(remark);
+        }
+        self.reachability.route_clients.lock().refused.add(connection.clone(), self.clock.monotonic());
+        Refusals::response(remark)
+    }
+
+    fn has_no_brokers(&self) -> bool {
+        self.name_server.route_counts().brokers == 0
+    }
+
+    fn query_route(&self, mut request: Request) {
+        let client_language = request.command.language;
+        if !self.reachability.route_clients.lock().admit(&request.connection) {
+            return request.reply.respond(self.refuse(&request.connection, client_language, CUT_OFF_REMARK));
+        }
+        if self.is_monitored && self.has_no_brokers() {
+            // The response decides, because a NameServer that has restarted holds the query until its brokers return.
+            let (gate, connection) = (self.clone(), request.connection.clone());
+            request.reply.filter_response(move |answer| {
+                if answer.code == response::TOPIC_NOT_EXIST && gate.has_no_brokers() {
+                    gate.refuse(&connection, client_language, NO_BROKERS_REMARK)
+                } else {
+                    answer
+                }
+            });
+        }
+        self.name_server.request(request);
+    }
+}
+
+impl Service for GatedNameServer {
     fn request(&self, mut request: Request) {
         if request.command.code == request::GET_BROKER_CLUSTER_INFO
             && request.command.language == language::RUST
@@ -76,17 +120,11 @@ impl<S: Service> Service for GatedNameServer<S> {
                 response
             });
         }
-        if !is_stock_route_query(&request.command) || self.reachability.route_clients.lock().admit(&request.connection)
-        {
-            return self.name_server.request(request);
+        if is_stock_route_query(&request.command) {
+            self.query_route(request);
+        } else {
+            self.name_server.request(request);
         }
-        let Request { command, reply, connection } = request;
-        if command.language == language::GO {
-            // Closing discards the response below.
-            connection.close(REMARK);
-        }
-        reply.respond(Refusals::response(REMARK));
-        self.reachability.route_clients.lock().refused.add(connection, self.clock.monotonic());
     }
 
     fn closed(&self, connection: &Connection) {

@@ -47,6 +47,8 @@ pub(super) struct ThisHost {
     pub(super) has_working_master: bool,
     /// Whether it has a slave without elections that consumers can read from.
     pub(super) has_readable_slave: bool,
+    /// Whether it has only replicas with elections, and none of them will run until an operator acts.
+    pub(super) awaits_operator: bool,
 }
 
 /// The hosts of the cluster file, without its standbys. It is empty for other files.
@@ -232,6 +234,7 @@ impl Observations {
                 && !hosts.is_empty()
                 && !self.has_reached_other_host
                 && !has_master,
+            has_nothing_to_serve: this_host.awaits_operator && has_view && self.master_names().is_empty(),
             report,
             turns_route_clients_away: standing != Standing::Serving && !this_host.has_readable_slave,
             silent_brokers,

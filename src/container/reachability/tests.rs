@@ -153,6 +153,16 @@ fn a_lack_of_masters_cuts_no_host_off() {
 }
 
 #[test]
+fn a_host_has_nothing_to_serve_only_without_replicas_and_masters() {
+    for (awaits_operator, masters, expected) in [(true, &[][..], true), (true, &["b:2"], false), (false, &[], false)] {
+        let mut scene = Scene::new(masters);
+        scene.this_host.awaits_operator = awaits_operator;
+        assert!(!scene.run(1).has_nothing_to_serve, "no NameServer has responded yet");
+        assert_eq!(scene.run(SETTLE_ROUNDS).has_nothing_to_serve, expected);
+    }
+}
+
+#[test]
 fn a_host_with_a_working_master_is_not_cut_off() {
     let mut scene = Scene::new(ONE_MASTER_EACH);
     scene.this_host.has_working_master = true;

@@ -47,6 +47,9 @@ pub(crate) struct Verdict {
     pub(crate) standing: Standing,
     /// Whether the first probes have yet to show that the host can serve. Only the load balancer waits for them.
     pub(crate) is_undecided: bool,
+    /// Whether all its replicas wait for an operator and no broker has a master. The hosts of a site that has been
+    /// replaced are in this state, although they reach each other.
+    pub(crate) has_nothing_to_serve: bool,
     pub(crate) report: ReachabilityReport,
     /// Whether the NameServer sends stock clients to another one.
     pub(super) turns_route_clients_away: bool,
