@@ -92,10 +92,18 @@ fn load_on_any_machine(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<Remot
     }
 }
 
-/// Returns the host of `file` if it is a standby. The advice of this process then names that host.
+/// Returns the host of `file` if it is a standby, or the file's first standby if nothing says which host this machine is.
+/// The advice of this process then names that host.
 pub(super) fn standby_of(file: ConfigFile<'_>, host_env: &HostEnv) -> Option<LocalStandby> {
-    let config = load_on_any_machine(file, host_env).ok()?.config;
-    let host = config.cluster_host.as_ref().filter(|_| config.is_standby_host())?;
+    let standby =
+        |file: ConfigFile<'_>| Some(load_on_any_machine(file, host_env).ok()?.config).filter(Config::is_standby_host);
+    let cluster = read_cluster_file(file, host_env)?;
+    let config = if cluster.has_local_host(host_env) {
+        standby(file)?
+    } else {
+        cluster.host_names().find_map(|name| standby(ConfigFile { host: HostChoice::Named(name), ..file }))?
+    };
+    let host = config.cluster_host.as_ref()?;
     mqcontainer_config::advice::set_host(&host.name);
     Some(LocalStandby { host: host.name.clone(), namesrv: config.container.namesrv_addrs.join(";") })
 }

@@ -26,7 +26,8 @@ pub(super) fn explain(config: &Broker, own: Generation, exclusion: &Exclusion) -
     let cause = match exclusion {
         Exclusion::Superseded(newer, master) => format!(
             "generation {newer} of {name} has replaced it{}. To rejoin that group, run {}, which quarantines this \
-             store. To go back to this generation instead, run {keep_own}",
+             store. To go back to this generation instead, run {keep_own}, which quarantines the newer \
+             stores with all messages that only they have",
             master.as_ref().map(|address| format!(", and serves at {address}")).unwrap_or_default(),
             keep_other(master.as_ref())
         ),

@@ -3,18 +3,22 @@
 use std::fs;
 use std::net::TcpStream;
 
-use mqcontainer::protocol::codes::response;
+use mqcontainer::protocol::codes::{language, response};
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::namesrv::route_query;
 use mqcontainer::protocol::ids::QueueOffset;
 use tokio::runtime::Runtime;
+use tokio::time::error::Elapsed;
 
 use super::{FAILED, until};
-use crate::support::cluster::{Cluster, Mode};
+use crate::support::cluster::{Cluster, Host, Mode};
 use crate::support::consumer::Consumer;
 use crate::support::pending_work::{commit_offset, committed_offset, open_transaction, send_timer};
 use crate::support::process::Process;
+use crate::support::raw_connection::RawConnection;
 use crate::support::requests::with_fields;
-use crate::support::shell::Shell;
-use crate::support::{TestClient, get, pull_command};
+use crate::support::shell::{Exited, Shell};
+use crate::support::{TestClient, TestResult, get, pull_command};
 
 const MAIN_SITE: [&str; 3] = ["a", "b", "c"];
 
@@ -224,6 +228,25 @@ fn await_rewind_by(cluster: &Cluster, hosts: &[&str], runtime: &Runtime) {
     until("the consumer is sent back", || hosts.iter().any(rewinds));
 }
 
+fn await_turning_clients_away(old_host: &Host, runtime: &Runtime) {
+    until("the old host stays out", || old_host.log().contains("stays out"));
+    let probe = || runtime.block_on(get(old_host.http().parse().unwrap(), "/servingz"));
+    until("its probe fails", || probe().is_ok_and(|(_, body)| body.contains("no broker runs here")));
+    let query = Command { language: language::JAVA, ..route_query("t") };
+    let is_closed = |result: TestResult<Command>| result.is_err_and(|error| !error.is::<Elapsed>());
+    until("its NameServer sends clients away", || {
+        runtime.block_on(async {
+            let mut client = RawConnection::connect(&old_host.namesrv()).await.unwrap();
+            let remark = client.call(&query).await.ok().and_then(|response| response.remark);
+            remark.is_some_and(|it| it.contains("no broker is registered")) && is_closed(client.next_response().await)
+        })
+    });
+    runtime.block_on(async {
+        let mut client = RawConnection::connect(&old_host.address("proxy.remotingListenPort")).await.unwrap();
+        assert!(is_closed(client.call(&query).await));
+    });
+}
+
 #[test]
 fn the_promoted_site_grows_and_the_old_site_takes_over_again_without_loss() {
     let mut cluster = start_with_standby();
@@ -239,19 +262,21 @@ fn the_promoted_site_grows_and_the_old_site_takes_over_again_without_loss() {
     cluster.host_mut("s").stop();
     send(&shell, &["lost"]);
     MAIN_SITE.into_iter().for_each(|name| cluster.host_mut(name).kill());
+    // The operator's machine is none of the hosts.
+    let status = Exited::run(cluster.command().arg("status"), b"");
+    assert!(status.stderr.contains("standby promote") && status.stderr.contains("--host s"), "{status:#?}");
     assert!(cluster.host("s").run("standby promote --yes").ok().contains("Start its container"));
     cluster.host_mut("s").start();
     cluster.share_file_of("s");
     cluster.await_health(1);
     send(&shell, &["second"]);
-    // The old site returns with its former file.
-    let old_host = cluster.host_mut("b");
-    fs::write(old_host.file.path(), former_file).unwrap();
-    old_host.start();
-    until("the old host stays out", || old_host.log().contains("stays out"));
-    let probe = || runtime.block_on(get(old_host.http().parse().unwrap(), "/servingz"));
-    until("its probe fails", || probe().is_ok_and(|(_, body)| body.contains("no broker runs here")));
-    old_host.kill();
+    // The old site returns with its former file. Its hosts reach each other, so they are not cut off.
+    for name in ["b", "c"] {
+        fs::write(cluster.host(name).file.path(), &former_file).unwrap();
+        cluster.host_mut(name).start();
+    }
+    await_turning_clients_away(cluster.host("b"), &runtime);
+    ["b", "c"].into_iter().for_each(|name| cluster.host_mut(name).kill());
     cluster.share_file_of("s");
 
     for (name, id) in [("t", 9), ("u", 10)] {

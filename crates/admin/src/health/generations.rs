@@ -33,9 +33,9 @@ fn describe(name: &str, address: &str, Conflict { generation, rivals }: &Conflic
             )
         } else {
             format!(
-                "To make them copy this group's log, run {rejoin}. That quarantines their stores. If this group's file \
-                 lacks their hosts, add them: after the command, or before it if this group is a promoted standby (see \
-                 \"The way back\" in docs/operations/standby.md)."
+                "If this group is a promoted standby, first take the steps of \"The way back\" in \
+                 docs/operations/standby.md. To make them copy this group's log, run {rejoin}. That quarantines their \
+                 stores. Then add their hosts to this group's file if it lacks them."
             )
         };
         (

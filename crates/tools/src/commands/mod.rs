@@ -166,7 +166,7 @@ pub struct CommandContext<'a> {
     pub is_config_named: bool,
     /// Returns the archive's bucket from the local configuration file, or the first error in that file.
     pub local_bucket: &'a dyn Fn() -> Result<Option<BucketOptions>, String>,
-    /// Returns the host that the local configuration file selects, if it is a standby.
+    /// Returns the host that the local configuration file selects if it is a standby, or any standby if it selects none.
     pub local_standby: &'a dyn Fn() -> Option<LocalStandby>,
     /// Returns the definition of the whole command line.
     pub command_line: fn() -> clap::Command,

@@ -92,7 +92,7 @@ pub(super) async fn run(
     out.show(&status, |out| print_status(&status, out))
 }
 
-/// Returns the next step for a standby host that reaches no master. `masters` counts those that have responded.
+/// Returns the next step if there is a standby and no master is reached. `masters` counts those that have responded.
 fn promotion_advice(
     masters: Result<usize, &mqcontainer_admin::Error>,
     namesrvs: &[String],
