@@ -222,8 +222,9 @@ impl LeaderHandler<'_> {
         // `id` is the replica that asks for the election or, with `designate`, the one that an operator has chosen.
         let (id, epoch_before) = (request.broker_id.map(|id| id.0).filter(|id| *id >= 0), election.group.master_epoch);
         if let Some(id) = id {
-            election.elect_first_requester(id);
-            if request.designate && election.group.master_id() != Some(id) && !election.elect_designated(id)? {
+            if !request.designate {
+                election.elect_first_requester(id);
+            } else if election.group.master_id() != Some(id) && !election.elect_designated(id)? {
                 return Ok(None);
             }
         }

@@ -123,6 +123,19 @@ fn out_of_sync_replica_is_elected_only_with_unclean_election() {
     assert_eq!(world.master(), Some(4));
 }
 
+/// A replica that may not found its group yet also reports itself as a learner.
+#[test]
+fn an_operator_cannot_make_a_learner_the_first_master() {
+    let mut world = World::new(1, 1);
+    world.add_replica("life=1 knownEpoch=0 spentEpoch=0 asyncLearner=true");
+    let response = world.call_leader(CONTROLLER_ELECT_MASTER, "brokerId=1 designateElect=true", "");
+    assert_eq!((response.code, world.master()), (CONTROLLER_ELECT_MASTER_FAILED, None));
+
+    world.add_replica("");
+    assert_eq!(world.call_leader(CONTROLLER_ELECT_MASTER, "brokerId=2 designateElect=true", "").code, 0);
+    assert_eq!(world.master(), Some(2));
+}
+
 #[test]
 fn suspected_log_loss_makes_election_wait_for_all_replicas() {
     let mut world = World::with_group(1, 1, &[NATIVE_HEARTBEAT; 2]);
