@@ -109,15 +109,16 @@ impl World {
         self.run_until(FAULTS_UNTIL);
         while let Some(problem) = self.recovery_problem() {
             assert!(self.now < RECOVERY_DEADLINE, "not recovered after the faults healed: {problem}");
-            self.retire_unrelated_replicas();
+            // The operator takes them away.
+            self.stop(self.unrelated_replicas());
             self.advance(250);
         }
         self.compare_logs();
     }
 
-    /// With `ASYNC_FLUSH`, a power failure can erase the whole log of a young group. A replica that is then restored
-    /// with that log shares no epoch with the others, and rightly waits for an operator, who takes it away.
-    fn retire_unrelated_replicas(&mut self) {
+    /// With `ASYNC_FLUSH`, a power failure can erase the whole log of a young group. Returns the replicas that still
+    /// have that log, or were restored with it. They share no epoch with the others, and rightly wait for an operator.
+    fn unrelated_replicas(&self) -> Vec<usize> {
         let is_unrelated = |broker: &usize| {
             let member = &self.members[*broker];
             member.running.as_ref().filter(|running| running.has_diverged()).is_some_and(|diverged| {
@@ -126,9 +127,7 @@ impl World {
                 !epochs.any(|epoch| diverged.log.epochs.list().contains(epoch))
             })
         };
-        if !self.mode.scenario.is_sync_flush {
-            self.stop(Vec::from_iter((0..self.members.len()).filter(is_unrelated)));
-        }
+        (0..self.members.len()).filter(|broker| !self.mode.scenario.is_sync_flush && is_unrelated(broker)).collect()
     }
 }
 
