@@ -98,7 +98,7 @@ pub(super) fn standby_of(file: ConfigFile<'_>, host_env: &HostEnv) -> Option<Loc
     let standby =
         |file: ConfigFile<'_>| Some(load_on_any_machine(file, host_env).ok()?.config).filter(Config::is_standby_host);
     let cluster = read_cluster_file(file, host_env)?;
-    let config = if cluster.has_local_host(host_env) {
+    let config = if matches!(file.host, HostChoice::Named(_)) || cluster.has_local_host(host_env) {
         standby(file)?
     } else {
         cluster.host_names().find_map(|name| standby(ConfigFile { host: HostChoice::Named(name), ..file }))?
