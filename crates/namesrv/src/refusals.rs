@@ -1,4 +1,4 @@
-//! How a NameServer sends a stock client to another one, after a restart or while its host is cut off.
+//! How a NameServer sends a stock client to another one, after a restart or while it cannot serve that client.
 //!
 //! After an error response, Java's and Go's clients keep their routes. Go's then asks the next NameServer, but Java's does
 //! so only once its connection has closed. A close that meets a query makes the start of a Java consumer fail.
@@ -28,6 +28,11 @@ impl Refusals {
     /// Notes that the client on `connection` has been refused.
     pub fn add(&mut self, connection: Connection, now: Duration) {
         self.0.entry(connection.id()).or_insert((connection, now + CLOSE_DELAY));
+    }
+
+    /// Keeps `connection` open after all.
+    pub fn remove(&mut self, connection: &Connection) {
+        self.0.remove(&connection.id());
     }
 
     /// Removes and returns the connections that should be closed by now.

@@ -120,6 +120,10 @@ impl Service for GatedNameServer {
                 response
             });
         }
+        if request.command.code == request::REGISTER_BROKER {
+            // A Java broker asks for routes on the connection of its registration, which would end with it.
+            self.reachability.route_clients.lock().refused.remove(&request.connection);
+        }
         if is_stock_route_query(&request.command) {
             self.query_route(request);
         } else {

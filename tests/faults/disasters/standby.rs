@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::TcpStream;
 
-use mqcontainer::protocol::codes::{language, response};
+use mqcontainer::protocol::codes::{language, request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::namesrv::route_query;
 use mqcontainer::protocol::ids::QueueOffset;
@@ -234,13 +234,19 @@ fn await_turning_clients_away(old_host: &Host, runtime: &Runtime) {
     until("its probe fails", || probe().is_ok_and(|(_, body)| body.contains("no broker runs here")));
     let query = Command { language: language::JAVA, ..route_query("t") };
     let is_closed = |result: TestResult<Command>| result.is_err_and(|error| !error.is::<Elapsed>());
-    until("its NameServer sends clients away", || {
-        runtime.block_on(async {
-            let mut client = RawConnection::connect(&old_host.namesrv()).await.unwrap();
-            let remark = client.call(&query).await.ok().and_then(|response| response.remark);
-            remark.is_some_and(|it| it.contains("no broker is registered")) && is_closed(client.next_response().await)
-        })
-    });
+    let refused_connection = async || {
+        let mut connection = RawConnection::connect(&old_host.namesrv()).await.unwrap();
+        let remark = connection.call(&query).await.ok()?.remark?;
+        remark.contains("no broker is registered").then_some(connection)
+    };
+    // A Java broker asks for routes on the connection with which it registers.
+    let closes_only_clients = async || {
+        let mut broker = refused_connection().await?;
+        broker.call(&Command { code: request::REGISTER_BROKER, ..Command::default() }).await.ok()?;
+        let is_client_closed = is_closed(refused_connection().await?.next_response().await);
+        broker.call(&route_query("t")).await.ok().filter(|_| is_client_closed)
+    };
+    until("its NameServer sends clients away", || runtime.block_on(closes_only_clients()).is_some());
     runtime.block_on(async {
         let mut client = RawConnection::connect(&old_host.address("proxy.remotingListenPort")).await.unwrap();
         assert!(is_closed(client.call(&query).await));

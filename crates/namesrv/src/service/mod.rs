@@ -416,6 +416,10 @@ impl NameServerTask {
         if is_registration && connection.is_closed() && !self.closed.are_ignored.load(Ordering::Relaxed) {
             self.core.on_connection_closed(connection.id(), &mut effects);
         }
+        if is_registration {
+            // Whoever sees a later response must not take this NameServer for one without brokers.
+            self.counts.brokers.store(self.core.table().broker_count(), Ordering::Relaxed);
+        }
         if let Err(error) = &outcome
             && is_registration
         {
