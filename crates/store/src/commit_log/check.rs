@@ -129,7 +129,11 @@ impl CommitLog {
             Checksum::Mismatch if position == self.start() || self.damage.at(position + -1).is_some() => {
                 DamagedRange::new(DamageKind::Suspect, range)
             }
-            Checksum::Absent if checksum::has_damaged_name(record.bytes) && position == self.start() => {
+            // No earlier record shows whether the first one had a checksum.
+            Checksum::Absent
+                if position == self.start()
+                    && (checksum::has_damaged_name(record.bytes) || record::has_zero_sector(record)) =>
+            {
                 DamagedRange::new(DamageKind::Suspect, range)
             }
             // Either the record is damaged, or its master was the first not to write checksums.
