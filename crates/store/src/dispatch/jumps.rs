@@ -26,6 +26,15 @@ pub(crate) struct QueueChange {
     pub(crate) has_dropped_entries: bool,
 }
 
+impl QueueChange {
+    fn and(self, other: QueueChange) -> QueueChange {
+        QueueChange {
+            tail_growth: self.tail_growth + other.tail_growth,
+            has_dropped_entries: self.has_dropped_entries || other.has_dropped_entries,
+        }
+    }
+}
+
 /// Describes a record as a jump that is held back.
 pub(crate) fn jump_of(sequence: &Sequence, found: QueueOffset, entry: ConsumeQueueEntry) -> Jump {
     let ConsumeQueueEntry { physical_offset: position, size, tags_code } = entry;
@@ -72,8 +81,7 @@ pub(super) fn prepare(
     let mut change = QueueChange::default();
     match step {
         Step::Confirm(held) => {
-            list_gap(log, queue, held);
-            let change = accept(queues, queue, held, source);
+            change = open_gap(log, queues, queue, held, source).and(accept(queues, queue, held, source));
             log.damage.confirm(&(held.position..held.position + 1));
             return change;
         }
@@ -82,14 +90,23 @@ pub(super) fn prepare(
         }
         Step::Follow | Step::FollowForNow | Step::Hold => {}
     }
+    change.and(open_gap(log, queues, queue, record, source))
+}
+
+/// Lists the offsets that `record` skips, and keeps those that a repair may fill.
+fn open_gap(
+    log: &CommitLog,
+    queues: &QueueTable,
+    queue: &Arc<Queue>,
+    record: Jump,
+    source: OffsetSource,
+) -> QueueChange {
     let missing = list_gap(log, queue, record);
     // An empty queue would start at the record, and consumers would move past the messages that a repair restores.
     if missing > 0 && queue.sequence().is_empty && log.damage.awaited_by_blanks().is_some() {
-        let blanks = push(queues, queue, record.found - missing, ConsumeQueueEntry::BLANK, source);
-        change.tail_growth += blanks.tail_growth;
-        change.has_dropped_entries |= blanks.has_dropped_entries;
+        return push(queues, queue, record.found - missing, ConsumeQueueEntry::BLANK, source);
     }
-    change
+    QueueChange::default()
 }
 
 /// Adds a held record to its queue.
