@@ -306,9 +306,12 @@ impl Recovery<'_> {
     }
 
     /// Returns whether the loaded queues seem complete: the sum of their max offsets equals the sum that the checkpoint
-    /// recorded. Returns true if the plan has no sum to compare with.
+    /// recorded. Without one, as after a topic's deletion, only the loss of all queues is noticed.
     fn are_queues_complete(&self, plan: &Plan) -> bool {
-        plan.expected_offset_sum.is_none_or(|expected| expected == self.queues.max_offset_sum())
+        match plan.expected_offset_sum {
+            Some(expected) => expected == self.queues.max_offset_sum(),
+            None => plan.start.0 == self.disk_state.log_start || self.queues.max_offset_sum() > 0,
+        }
     }
 
     /// Reads and dispatches the log from `start` to its end, repairing corrupt records on the way. If an intact
