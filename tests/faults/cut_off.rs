@@ -126,6 +126,9 @@ async fn cut_links() -> TestResult<()> {
     assert_ne!(shell.run("status").code, 0);
     assert!(http_get(cluster.host("c"), "/metrics").await.1.contains("\nmqcontainer_unreachable_masters 1"));
     assert_eq!(http_get(cluster.host("c"), "/servingz").await.0, 200);
+    // The Proxy fails requests at once only when the whole host is silent, which can take one more round.
+    let metrics = async || http_get(cluster.host("c"), "/metrics").await.1;
+    until("c has lost the host b", async || metrics().await.contains("\nmqcontainer_unreachable_hosts 1")).await;
 
     let proxy = cluster.host("c").address("proxy.remotingListenPort");
     let producer = grpc::Client::connect_to(proxy.parse()?, "producer").await;
