@@ -30,7 +30,7 @@ impl Refusals {
         self.0.entry(connection.id()).or_insert((connection, now + CLOSE_DELAY));
     }
 
-    /// Keeps `connection` open after all.
+    /// Cancels the scheduled close of `connection`.
     pub fn remove(&mut self, connection: &Connection) {
         self.0.remove(&connection.id());
     }

@@ -417,7 +417,7 @@ impl NameServerTask {
             self.core.on_connection_closed(connection.id(), &mut effects);
         }
         if is_registration {
-            // Whoever sees a later response must not take this NameServer for one without brokers.
+            // Update the count now, because route queries later in this batch are refused while it is 0.
             self.counts.brokers.store(self.core.table().broker_count(), Ordering::Relaxed);
         }
         if let Err(error) = &outcome
