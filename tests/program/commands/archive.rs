@@ -153,6 +153,14 @@ impl Site {
         }
     }
 
+    /// Waits until the running broker's archive has superseded all others, which takes a few of its signs of life.
+    #[track_caller]
+    pub(super) fn await_succession(&self) {
+        wait_until("one archive supersedes the others", || {
+            self.json("archive list --broker a")["brokers"][0]["archives"].as_array().unwrap().len() == 1
+        });
+    }
+
     /// Returns the messages of a topic as "offset:body".
     pub(super) fn read(&self, topic: &str) -> Vec<String> {
         let describe = |message: &Value| format!("{}:{}", message["offset"], message["body"].as_str().unwrap());
@@ -203,6 +211,15 @@ impl Site {
     }
 }
 
+#[track_caller]
+pub(super) fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !is_done() {
+        assert!(started.elapsed() < DEADLINE, "timed out waiting until {what}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
 /// Returns the names of the objects below `dir` that end with `suffix`, oldest first.
 pub(super) fn names(objects: &dyn ObjectStore, dir: &str, suffix: &str) -> Vec<String> {
     objects.list(dir).unwrap().into_iter().map(|entry| entry.name).filter(|name| name.ends_with(suffix)).collect()
@@ -229,11 +246,8 @@ fn recover_from_bucket(layout: Layout, selection: &str) -> TestResult<()> {
     assert!(output.contains("Not restored: messages that were not archived yet"), "{output}");
     let process = site.start()?;
     site.assert_history_continues();
+    site.await_succession();
     process.stop()?;
-
-    // The restored broker's archive has superseded that of the lost site.
-    let listing = site.json("archive list");
-    assert_eq!(listing["brokers"][0]["archives"].as_array().unwrap().len(), 1, "{listing:#}");
     site.run("archive verify").ok();
     Ok(())
 }
@@ -342,6 +356,8 @@ fn an_archive_without_its_state_is_restored_only_by_force() -> TestResult<()> {
     site.shell.ok("send t 4");
     site.await_archive(&[("t", 4)]);
     assert_eq!(site.read("t"), ["0:1", "1:2", "2:3", "3:4"]);
+    // Until then, a verification includes the old archive with its corrupt state.
+    site.await_succession();
     process.stop()?;
     site.run("archive verify").ok();
     Ok(())

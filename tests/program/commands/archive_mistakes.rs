@@ -2,11 +2,11 @@
 //! not mounted.
 
 use std::fs;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::{Value, json};
 
-use super::archive::{BUCKET_DIR, Layout, Site, names};
+use super::archive::{BUCKET_DIR, Layout, Site, names, wait_until};
 use super::{FAILED, INCOMPLETE, UNHEALTHY};
 use crate::support::archive::log_files;
 use crate::support::minio::Minio;
@@ -17,15 +17,6 @@ const HISTORY: [&str; 3] = ["0:1", "1:2", "2:3"];
 /// What `archive list` can advise about the objects of an archive.
 const KEEP: &str = "Do not delete its objects";
 const DELETE: &str = "You can delete them";
-
-#[track_caller]
-fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !is_done() {
-        assert!(started.elapsed() < DEADLINE, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
 
 impl Site {
     fn close_log_file_and_await_its_deletion(&self) {
@@ -162,9 +153,7 @@ fn slow_a_copy_that_deletes_a_topic_leaves_the_original_and_its_recovery_intact(
         process.stop()?;
         let stored = names(&*objects, "data", "");
         assert!(data.iter().all(|name| stored.contains(name)), "{method}");
-        wait_until("the copy counts as ended", || {
-            site.json("archive list --broker a")["brokers"][0]["archives"].as_array().unwrap().len() == 1
-        });
+        site.await_succession();
         let listing = site.json("archive list --broker a")["brokers"][0].take();
         let ended = listing["superseded_archives"].as_array().unwrap();
         assert!(ended.iter().all(|archive| archive["is_removable"] == true), "{listing:#}");
