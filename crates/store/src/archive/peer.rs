@@ -66,6 +66,8 @@ pub(super) struct Summary {
     pub(super) is_used: bool,
     /// Absent while the replica has none, or has that of its original.
     pub(super) id: Option<ArchiveId>,
+    /// The id of its original, while the replica is a copy.
+    pub(super) original_id: Option<ArchiveId>,
     pub(super) topics: Vec<String>,
     /// The offset below which the replica's catalog has all that was archived.
     pub(super) complete_below: i64,

@@ -479,6 +479,23 @@ fn a_new_replica_that_cannot_confirm_its_id_does_not_list_a_large_bucket_without
     assert!(simulation.status(FOLLOWER).is_incomplete);
 }
 
+#[test]
+fn a_new_master_whose_only_follower_was_moved_inherits_that_followers_archive() {
+    let simulation = pair_with_history(true);
+    // No upload of the remaining log shows whose archive it is.
+    (0..8).for_each(|_| simulation.world().send("c", 0, 1_500));
+    simulation.world().flush_leader();
+    simulation.expire_files();
+    let mut world = simulation.world();
+    world.wipe(FOLLOWER, false);
+    world.replicate(FOLLOWER);
+    world.move_store(LEADER);
+    world.promote(FOLLOWER);
+    assert!(world.members[FOLLOWER].view().awaits_archive());
+    drop(world);
+    simulation.heal_and_check(&ForeignObjects::new());
+}
+
 /// Restarts the former leader, and lets it truncate its log and copy its successor's without a step of the archive.
 fn rejoin_former_leader(simulation: &Simulation) {
     let mut world = simulation.world();

@@ -76,6 +76,7 @@ impl ArchiveReader<'_> {
         let is_used = self.archive.is_used();
         let is_incomplete = knowledge.awaited_end.is_some() || is_used && knowledge.is_incomplete();
         let id = knowledge.state.id.filter(|_| !knowledge.is_copy);
+        let original_id = knowledge.state.id.filter(|_| knowledge.is_copy);
         drop(knowledge);
         let backend = &self.archive.backend;
         let has_local_data =
@@ -85,6 +86,7 @@ impl ArchiveReader<'_> {
         Summary {
             is_used,
             id,
+            original_id,
             topics: Vec::new(),
             complete_below: match is_used {
                 true if is_incomplete => 0,

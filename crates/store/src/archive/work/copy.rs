@@ -90,6 +90,8 @@ impl Work<'_> {
             if self.step.role == ArchiveRole::Following && summary.is_in_bucket {
                 self.master_log_start = PhysicalOffset(summary.complete_below);
             }
+            let has_history = awaited_end.is_some_and(|end| end.0 <= summary.complete_below);
+            self.original_of_peer = summary.original_id.filter(|_| has_history).or(self.original_of_peer);
             return Ok(summary.id.is_some());
         }
         let is_complete = self.copy_uploads(peer, summary.uploads)?

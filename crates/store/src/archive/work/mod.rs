@@ -36,7 +36,7 @@ use parking_lot::Mutex;
 
 use super::catalog::Catalog;
 use super::format::manifest::Manifest;
-use super::format::names::{Part, UploadName};
+use super::format::names::{ArchiveId, Part, UploadName};
 use super::format::waits::Waits;
 use super::open::{WorkerStart, has_anchor};
 use super::read::ArchiveReader;
@@ -155,6 +155,8 @@ struct Work<'a> {
     first_damaged_file: Option<PhysicalOffset>,
     /// The master uploads no file before this offset any more. It is 0 unless this step has asked the master.
     master_log_start: PhysicalOffset,
+    /// The installation of which another replica is a copy, if it has archived everything before this replica's log.
+    original_of_peer: Option<ArchiveId>,
     /// Whether the step has moved an upload from the directory to the bucket. It moves only one.
     has_moved_upload: bool,
     result: StepResult,
@@ -192,6 +194,7 @@ impl Step {
                 .first_awaiting_repair()
                 .map(|position| PhysicalOffset(log_reader.log.file_start(position))),
             master_log_start: PhysicalOffset(0),
+            original_of_peer: None,
             has_moved_upload: false,
             result: StepResult::default(),
         };

@@ -272,6 +272,8 @@ impl Work<'_> {
     fn choose_id(&mut self, manifests: &Manifests) -> io::Result<()> {
         let has_bucket = self.archive.backend.has_bucket();
         let found = self.find_matching(manifests, |_| true)?.last().map(|manifest| manifest.name.archive);
+        // A follower that is a copy waits for this master's id, so it will never report one of its own.
+        let found = found.or(self.original_of_peer);
         let new_id = ArchiveId(self.worker.next_random());
         let has_older =
             |id: &ArchiveId| manifests.keys().any(|name| name.archive == *id && name.base < self.log_start.0);
