@@ -81,7 +81,7 @@ pub(super) fn prepare(
     let mut change = QueueChange::default();
     match step {
         Step::Confirm(held) => {
-            change = open_gap(log, queues, queue, held, source).and(accept(queues, queue, held, source));
+            let change = accept(log, queues, queue, held, list_gap(log, queue, held), source);
             log.damage.confirm(&(held.position..held.position + 1));
             return change;
         }
@@ -90,29 +90,43 @@ pub(super) fn prepare(
         }
         Step::Follow | Step::FollowForNow | Step::Hold => {}
     }
-    change.and(open_gap(log, queues, queue, record, source))
+    change.and(keep_gap(log, queues, queue, record, list_gap(log, queue, record), source))
 }
 
-/// Lists the offsets that `record` skips, and keeps those that a repair may fill.
-fn open_gap(
+/// Adds a held record that the master has in its queue. The master vouches for the gap before it, so that is not listed.
+pub(crate) fn accept_from_master(log: &CommitLog, queues: &QueueTable, queue: &Arc<Queue>, held: Jump) -> QueueChange {
+    let sequence = queue.sequence();
+    let explained = log.damage.missing_entries_max(&since_last_entry(log, &sequence, held.position));
+    accept(log, queues, queue, held, explained.min(held.found - sequence.expected), OffsetSource::Replicated)
+}
+
+/// Adds a held record to its queue. Damage may hold the `missing` messages before it.
+fn accept(
+    log: &CommitLog,
+    queues: &QueueTable,
+    queue: &Arc<Queue>,
+    held: Jump,
+    missing: i64,
+    source: OffsetSource,
+) -> QueueChange {
+    let entry = ConsumeQueueEntry { physical_offset: held.position, size: held.size, tags_code: held.tags_code };
+    keep_gap(log, queues, queue, held, missing, source).and(push(queues, queue, held.found, entry, source))
+}
+
+/// Keeps the `missing` offsets before `record` if a repair may fill them.
+fn keep_gap(
     log: &CommitLog,
     queues: &QueueTable,
     queue: &Arc<Queue>,
     record: Jump,
+    missing: i64,
     source: OffsetSource,
 ) -> QueueChange {
-    let missing = list_gap(log, queue, record);
     // An empty queue would start at the record, and consumers would move past the messages that a repair restores.
     if missing > 0 && queue.sequence().is_empty && log.damage.awaited_by_blanks().is_some() {
         return push(queues, queue, record.found - missing, ConsumeQueueEntry::BLANK, source);
     }
     QueueChange::default()
-}
-
-/// Adds a held record to its queue.
-pub(crate) fn accept(queues: &QueueTable, queue: &Arc<Queue>, held: Jump, source: OffsetSource) -> QueueChange {
-    let entry = ConsumeQueueEntry { physical_offset: held.position, size: held.size, tags_code: held.tags_code };
-    push(queues, queue, held.found, entry, source)
 }
 
 fn push(

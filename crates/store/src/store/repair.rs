@@ -7,7 +7,6 @@ use mqcontainer_protocol::body::log_copy::LogCopy;
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
 
 use super::{Event, Store};
-use crate::consume_queue::queue::OffsetSource;
 use crate::dispatch::dispatcher::Arrival;
 use crate::dispatch::jumps;
 use crate::error::Error;
@@ -134,7 +133,7 @@ impl Store {
         for ConfirmedJump { queue, arrival } in effects.confirmed_jumps {
             let jump = queue.sequence().jump.filter(|it| !it.is_enqueued && it.position == arrival.physical_offset);
             let Some(held) = jump.filter(|_| self.is_following() && !queue.is_deleted()) else { continue };
-            let change = jumps::accept(&self.shared.queues, &queue, held, OffsetSource::Replicated);
+            let change = jumps::accept_from_master(&self.shared.log, &self.shared.queues, &queue, held);
             effects.tail_growth += change.tail_growth;
             effects.queues_to_trim.extend(change.has_dropped_entries.then_some(queue));
             effects.arrivals.push(arrival);
