@@ -57,8 +57,7 @@ impl Store {
 
     /// Returns whether a promotion must wait, because it could assign the queue offsets of damaged records again.
     pub fn promotion_awaits_repair(&self) -> bool {
-        let damage = &self.shared.log.damage;
-        damage.unknown_queue_ends_before().is_some() || damage.dispatch_limit(self.reput.dispatched()).is_some()
+        self.shared.log.damage.delays_promotion(self.reput.dispatched())
     }
 
     pub(super) fn take_repair_work(&mut self, now: Moment) -> Option<Work> {

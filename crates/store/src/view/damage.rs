@@ -99,6 +99,11 @@ impl View {
         })
     }
 
+    /// See [`crate::Store::promotion_awaits_repair`].
+    pub fn promotion_awaits_repair(&self) -> bool {
+        self.shared.log.damage.delays_promotion(self.dispatched())
+    }
+
     /// Removes a suspicion or a conflict that no replica confirms.
     pub fn dismiss_finding(&self, id: u64) {
         self.shared.log.damage.dismiss(id);

@@ -278,9 +278,21 @@ impl DamageList {
         })
     }
 
-    /// Returns the end of the last range that awaits repair and may hold the newest message of a queue.
+    /// Returns the start of the first range that awaits repair and may hold the newest message of a queue.
+    pub(crate) fn unknown_queue_ends_from(&self) -> Option<PhysicalOffset> {
+        self.query(|findings| {
+            awaiting(findings).filter(|it| it.missing_entries_max() > 0).map(|it| it.range.start).min()
+        })
+    }
+
+    /// Returns the end of the last such range.
     pub(crate) fn unknown_queue_ends_before(&self) -> Option<PhysicalOffset> {
         self.query(|findings| awaiting(findings).filter(|it| it.missing_entries_max() > 0).map(|it| it.range.end).max())
+    }
+
+    /// Returns whether a new master could assign the queue offsets of damaged records again.
+    pub(crate) fn delays_promotion(&self, dispatched: PhysicalOffset) -> bool {
+        self.unknown_queue_ends_before().is_some() || self.dispatch_limit(dispatched).is_some()
     }
 
     /// Returns the start of the first range at which readers wait.

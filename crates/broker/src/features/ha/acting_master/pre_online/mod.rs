@@ -170,6 +170,8 @@ pub struct PreOnline {
     pub(crate) has_timers: bool,
     /// Whether the master lost power, so that its log may be shorter than before.
     pub(crate) has_lost_power: bool,
+    /// Whether the store cannot be promoted until damaged records are repaired.
+    pub(crate) awaits_repair: bool,
     retry_at: Moment,
     last_failure: Option<String>,
     /// The members with which an attempt has failed. `last_failed_member` is the most recent of them.
@@ -198,6 +200,7 @@ impl PreOnline {
             is_query_in_flight: false,
             has_timers: false,
             has_lost_power: false,
+            awaits_repair: false,
             retry_at: Moment(i64::MIN),
             last_failure: None,
             failed_members: BTreeSet::new(),
@@ -509,6 +512,10 @@ impl PreOnline {
             if let Some(slave) = ids.difference(&self.compared_members).next().filter(|_| now < slave_wait_deadline) {
                 return self
                     .wait_step(Some(slave_wait_deadline), &format!("broker {slave}, a previous slave of this master"));
+            }
+            // The slave that returns to supply the repair may also have a longer log, which must still be fetched.
+            if self.awaits_repair {
+                return self.wait_step(None, "another replica to repair damaged records of the commit log");
             }
             self.new_epoch = NewEpoch::Starting;
             return Step::Lead;

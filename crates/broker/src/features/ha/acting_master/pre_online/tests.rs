@@ -2,7 +2,7 @@
 //! synchronizes with the other members of its group before it serves clients. A master "leads" once it has saved its
 //! new epoch. In a resync, it discards its log and replicates that of a slave.
 
-use Event::{At, EpochSaved, Failure, Linked, LogEnd, LongerLog, MemberList, Response};
+use Event::{At, AwaitsRepair, EpochSaved, Failure, Linked, LogEnd, LongerLog, MemberList, Response};
 
 use super::*;
 
@@ -19,6 +19,8 @@ enum Event {
     /// The member responded to the `LogEpochs` query (GET_BROKER_EPOCH_CACHE) with a longer log, which ends at this
     /// offset.
     LongerLog(i64),
+    /// Whether damaged records keep the store from being promoted.
+    AwaitsRepair(bool),
     /// The master's new epoch is saved.
     EpochSaved,
     /// The NameServers report these broker ids.
@@ -47,6 +49,7 @@ fn assert_steps(own_id: i64, events: &[(Event, &str)]) {
             Response => pre_online.on_response(now, Ok(None)),
             LongerLog(end) => pre_online.on_response(now, Ok(Some(PhysicalOffset(*end)))),
             LogEnd(end) => log_end = PhysicalOffset(*end),
+            AwaitsRepair(awaits) => pre_online.awaits_repair = *awaits,
             EpochSaved => pre_online.on_started_leading(),
             Failure => pre_online.on_response(now, Err("refused".to_owned())),
         }
@@ -84,6 +87,21 @@ fn a_master_takes_over_the_state_of_each_slave() {
             (At(1_001), "ExchangeHaInfo 2 h2"),
             // Broker 2 has died in the meantime.
             (MemberList(&[1]), "online"),
+        ],
+    );
+}
+
+#[test]
+fn a_master_fetches_the_log_of_a_slave_that_returns_while_it_awaits_a_repair() {
+    assert_steps(
+        0,
+        &[
+            (AwaitsRepair(true), "-1 a NameServer to report the members of the group"),
+            (MemberList(&[]), "-1 another replica to repair damaged records of the commit log"),
+            (MemberList(&[1]), "LogEpochs 1 h1"),
+            (AwaitsRepair(false), "-1 a response from broker 1 at h1"),
+            (LongerLog(150), "10000 the missing part of the commit log from broker 1 at h1, 50 bytes"),
+            (LogEnd(150), "lead"),
         ],
     );
 }
