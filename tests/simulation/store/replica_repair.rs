@@ -13,6 +13,7 @@ use crate::store::corrupt_master::connect;
 use crate::store::corruption::{delete_all_derived_files, log_file, missing_messages};
 use crate::store::log_repair::{BODY_AT, QUEUE_ID_AT, QUEUE_OFFSET_AT, flip_bit, overwrite, rebuild};
 use crate::store::replication::check_replica;
+use crate::store::retention::expire_all;
 use crate::store::world::{LOG_FILE_BYTES, World, options, path};
 use crate::support::rng::SeededRng;
 
@@ -186,6 +187,28 @@ fn the_offsets_of_unidentified_records_are_not_assigned_again_before_the_repair(
         assert_whole(damaged, healthy);
         assert_eq!(damaged.append_one("t0", 0, 1).unwrap().queue_offset.0, 10);
     }
+}
+
+#[test]
+fn an_expired_file_stays_until_its_unidentified_records_are_repaired() {
+    let master = &REPLICATED.master();
+    let slave = &mut REPLICATED.slave_of(master);
+    let only_message = &master.model[11];
+    overwrite(
+        slave,
+        only_message.physical_offset,
+        &vec![0; (only_message.end - only_message.physical_offset) as usize],
+    );
+    rebuild(slave);
+    slave.store().follow_master();
+    expire_all(slave);
+    slave.run_until_idle();
+    assert_eq!(slave.view().log_range().0, PhysicalOffset(0));
+    repair(slave, master);
+    expire_all(slave);
+    slave.run_until_idle();
+    assert!(slave.view().log_range().0 > PhysicalOffset(0));
+    assert_eq!(slave.view().queue_ends().ends, master.view().queue_ends().ends);
 }
 
 #[test]
@@ -527,6 +550,24 @@ fn zeroed_properties_are_repaired_even_after_the_wait_has_ended() {
         compare(master, slave, PhysicalOffset(0));
         assert_whole(master, slave);
     }
+}
+
+#[test]
+fn the_first_record_is_suspected_if_a_zeroed_sector_has_taken_its_checksum() {
+    let master = &mut CHECKSUMMED.open();
+    // The first record's properties begin just before the second sector.
+    for body_bytes in [510 - BODY_AT as usize - 5, 600, BODY_BYTES] {
+        master.append_one("t0", 0, body_bytes).unwrap();
+    }
+    master.run_until_idle();
+    let slave = &mut CHECKSUMMED.slave_of(master);
+    slave.stop();
+    forget_checksummed_ranges(slave);
+    overwrite(slave, 512, &[0; 512]);
+    delete_all_derived_files(slave);
+    slave.open();
+    repair(slave, master);
+    assert_whole(slave, master);
 }
 
 #[test]

@@ -178,6 +178,7 @@ impl Store {
         let Assessment { needs, verdict, is_disk_low, size } = self.assess_space(report, retention);
         let mut decision = policy::decide(retention, &segments, first_retained_base, needs, (now, &cutoff), is_manual);
         self.shared.clock.set_holds_back_files(decision.is_expiry_held_back);
+        self.exclude_unrepaired(&mut decision);
         if !decision.to_delete.is_empty() && self.prepare_thorough_check(report, is_disk_low) {
             return self.request_disk_check();
         }
@@ -241,6 +242,16 @@ impl Store {
     pub(super) fn file_cutoff(&self) -> Cutoff {
         let reserved = self.shared.settings.get().retention.file_reserved;
         self.shared.clock.get().cutoff(Expiring::Files, millis(reserved))
+    }
+
+    /// Keeps expired files from the first one whose repair may raise a queue's max offset, unless space is short. This
+    /// replica would otherwise assign that offset again as the master.
+    fn exclude_unrepaired(&self, decision: &mut policy::RetentionDecision) {
+        let log = &self.shared.log;
+        let is_low_on_space = decision.full_disk.is_some() || decision.is_forced;
+        if let Some(position) = log.damage.unknown_queue_ends_from().filter(|_| !is_low_on_space) {
+            decision.to_delete.retain(|base| *base < log.file_start(position));
+        }
     }
 
     /// Returns whether files may be deleted only after a more thorough check, and prepares that check. The files may hold
