@@ -48,7 +48,7 @@ use relay::Relay;
 /// 1 GiB.
 const HTTP2_PREFACE_START: &[u8] = b"PRI ";
 
-const CUT_OFF_REASON: &str = "this host is cut off from its cluster";
+const CUT_OFF_REASON: &str = "this host is cut off from its cluster, or has no replica that serves";
 
 /// Opens the Proxy's remoting port.
 pub(super) fn open(
