@@ -99,3 +99,22 @@ fn rebuilding_queues_keeps_modification_times_of_log_files() {
     world.trim_model_to_log();
     world.check();
 }
+
+#[test]
+fn queues_that_are_lost_before_the_checkpoint_after_a_deletion_are_rebuilt() {
+    for jobs in 0..4 {
+        let mut world = World::new(1, FlushDiskType::Sync);
+        (0..40).for_each(|_| ["a", "b"].into_iter().for_each(|topic| drop(world.append_one(topic, 0, 300).unwrap())));
+        world.run_until_idle();
+        world.stop();
+        world.open();
+        world.run_until_idle();
+        delete(&mut world);
+        run_jobs(&mut world, jobs);
+        world.crash(Crash::Process);
+        // Without any directory, recovery would replay the whole log anyway.
+        world.disk.remove_dir(&path("consumequeue/b/0")).unwrap();
+        world.open();
+        world.check();
+    }
+}
