@@ -356,7 +356,7 @@ pub(crate) fn advance_pre_online(
     }
     let end = context.view.log_range().1;
     pre_online.has_timers = context.view.queue_range(WHEEL_TIMER, QueueId(0)).max.0 > 0;
-    pre_online.awaits_repair = context.view.promotion_awaits_repair();
+    pre_online.set_awaits_repair(context.view.promotion_awaits_repair());
     // A diverged slave counts as connected: it has compared its log with the master's, and serves the messages that it
     // has.
     let is_connected = ha.links.leader_address.is_some() || ha.links.divergence_reason.is_some();

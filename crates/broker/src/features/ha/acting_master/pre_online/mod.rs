@@ -171,7 +171,7 @@ pub struct PreOnline {
     /// Whether the master lost power, so that its log may be shorter than before.
     pub(crate) has_lost_power: bool,
     /// Whether the store cannot be promoted until damaged records are repaired.
-    pub(crate) awaits_repair: bool,
+    awaits_repair: bool,
     retry_at: Moment,
     last_failure: Option<String>,
     /// The members with which an attempt has failed. `last_failed_member` is the most recent of them.
@@ -223,6 +223,14 @@ impl PreOnline {
     pub(crate) fn on_slaves_found(&mut self, Members(slaves): Members) {
         for (slave, address) in slaves {
             self.connected_slaves.entry(slave).or_insert(address);
+        }
+    }
+
+    /// Sets whether the store awaits a repair. The wait for previous slaves starts anew at its end, because the repair
+    /// can find a returning slave before this phase does.
+    pub(crate) fn set_awaits_repair(&mut self, awaits_repair: bool) {
+        if std::mem::replace(&mut self.awaits_repair, awaits_repair) && !awaits_repair {
+            self.slave_wait_deadline = None;
         }
     }
 

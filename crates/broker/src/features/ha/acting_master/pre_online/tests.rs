@@ -49,7 +49,7 @@ fn assert_steps(own_id: i64, events: &[(Event, &str)]) {
             Response => pre_online.on_response(now, Ok(None)),
             LongerLog(end) => pre_online.on_response(now, Ok(Some(PhysicalOffset(*end)))),
             LogEnd(end) => log_end = PhysicalOffset(*end),
-            AwaitsRepair(awaits) => pre_online.awaits_repair = *awaits,
+            AwaitsRepair(awaits) => pre_online.set_awaits_repair(*awaits),
             EpochSaved => pre_online.on_started_leading(),
             Failure => pre_online.on_response(now, Err("refused".to_owned())),
         }
@@ -104,6 +104,20 @@ fn a_master_fetches_the_log_of_a_slave_that_returns_while_it_awaits_a_repair() {
             (LogEnd(150), "lead"),
         ],
     );
+}
+
+#[test]
+fn a_master_waits_for_its_previous_slaves_again_after_a_repair() {
+    let slaves = SlavesFile { ids: [BrokerId(1)].into(), ..SlavesFile::default() };
+    let mut pre_online = PreOnline::new(BrokerId::MASTER, AwaitedSlaves { slaves, lacks_namesrv_member_list: true });
+    let mut step = |now, awaits_repair| {
+        pre_online.set_awaits_repair(awaits_repair);
+        pre_online.step(Moment(now), None, PhysicalOffset(100), |_, _| false)
+    };
+    assert!(matches!(step(0, true), Step::Wait { until: Some(Moment(SLAVE_WAIT_MILLIS)), .. }));
+    assert!(matches!(step(20_000, true), Step::Wait { until: None, .. }));
+    assert!(matches!(step(21_000, false), Step::Wait { until: Some(Moment(26_000)), .. }));
+    assert_eq!(step(26_000, false), Step::Lead);
 }
 
 #[test]
