@@ -178,7 +178,6 @@ impl Store {
         let Assessment { needs, verdict, is_disk_low, size } = self.assess_space(report, retention);
         let mut decision = policy::decide(retention, &segments, first_retained_base, needs, (now, &cutoff), is_manual);
         self.shared.clock.set_holds_back_files(decision.is_expiry_held_back);
-        self.exclude_unrepaired(&mut decision);
         if !decision.to_delete.is_empty() && self.prepare_thorough_check(report, is_disk_low) {
             return self.request_disk_check();
         }
@@ -213,6 +212,7 @@ impl Store {
             None => Pressure::None,
         };
         let awaits_archive = self.exclude_unarchived(&mut decision.to_delete, pressure);
+        self.exclude_unrepaired(&mut decision);
         if let Some(size) = size.filter(|_| decision.full_disk.is_none()) {
             let cleaning = if !retention.clean_forcibly {
                 Cleaning::Disabled
