@@ -106,7 +106,8 @@ fn promotion_advice(
     let host = local_standby().filter(|standby| is_same_cluster(&standby.namesrv, &namesrvs.join(";")))?.host;
     Some(format!(
         "host {host} is a standby, and no master was reached. If the main site is lost, run {} on host {host}. If it \
-         is only cut off, stop it first, or both sites will accept messages; see docs/operations/standby.md",
+         is only cut off, stop it first, or both sites will accept messages. If {host} is already promoted, use its new \
+         file with -c. See docs/operations/standby.md",
         Advice::promote_standby()
     ))
 }
