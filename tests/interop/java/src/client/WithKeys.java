@@ -13,6 +13,7 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicBoolean;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLSocket;
 import javax.net.ssl.TrustManagerFactory;
@@ -191,6 +192,7 @@ public final class WithKeys {
         var sender = configure(new TransactionMQProducer(user("sender"), keys("sender")));
         sender.setSendMsgTimeout(TIMEOUT_MILLIS);
         sender.setHeartbeatBrokerInterval(500);
+        var wasChecked = new AtomicBoolean();
         sender.setTransactionListener(new TransactionListener() {
             @Override
             public LocalTransactionState executeLocalTransaction(Message message, Object state) {
@@ -199,6 +201,7 @@ public final class WithKeys {
 
             @Override
             public LocalTransactionState checkLocalTransaction(MessageExt message) {
+                wasChecked.set(true);
                 // Only the producer's first request may commit the message "committed", but Java's Proxy drops that
                 // request: it forwards only those that follow a check.
                 Set<String> bodies = cluster.equals("java_proxy") ? Set.of("checked", "committed") : Set.of("checked");
@@ -208,6 +211,13 @@ public final class WithKeys {
         sender.start();
         env.atEnd(sender::shutdown);
         answerOf(() -> sender.fetchPublishMessageQueues(topic));
+        if (cluster.equals("java_proxy")) {
+            // Java's Proxy forgets a producer group that has sent no heartbeat yet, and only a further send restores it.
+            eventually("a first check", () -> {
+                sender.sendMessageInTransaction(env.message(topic, "t", "undecided"), LocalTransactionState.UNKNOW);
+                return wasChecked.get();
+            });
+        }
         sender.sendMessageInTransaction(env.message(topic, "t", "rolled back"), LocalTransactionState.ROLLBACK_MESSAGE);
         sender.sendMessageInTransaction(env.message(topic, "t", "committed"), LocalTransactionState.COMMIT_MESSAGE);
         sender.sendMessageInTransaction(env.message(topic, "t", "checked"), LocalTransactionState.UNKNOW);
