@@ -26,8 +26,8 @@ struct MqAdmin<'a> {
 }
 
 impl MqAdmin<'_> {
-    /// Runs commands as `admin` and returns the output of each, which must not report an exception.
-    fn run<'l>(&self, lines: impl Iterator<Item = &'l str>) -> Vec<String> {
+    /// Runs commands as `admin` and returns the output of each, or all output if one reports an exception.
+    fn run<'l>(&self, lines: impl Iterator<Item = &'l str>) -> Result<Vec<String>, String> {
         let home = self.server.directory();
         let mut command = jvm(&self.java.client_5_5_0);
         command
@@ -36,14 +36,19 @@ impl MqAdmin<'_> {
             .arg("AdminCommands")
             .args(lines.map(|line| format!("{line} -n {}", self.server.namesrv)));
         let output = ClientProgram::start(command, self.server).expect_success(&[self.server]);
-        assert!(!output.contains("Exception"), "{output}\n{}", self.server.logs());
-        output.split("END OF COMMAND").map(str::to_owned).collect()
+        if output.contains("Exception") {
+            return Err(output);
+        }
+        Ok(output.split("END OF COMMAND").map(str::to_owned).collect())
     }
 
     /// Runs one paragraph of `users.script`, and returns the first expectation that is not met. In the script, an
     /// indented line `COUNT TEXT` expects that the output of the command above it contains the text that many times.
     fn first_mismatch(&self, paragraph: &str) -> Option<String> {
-        let mut outputs = self.run(paragraph.lines().filter(|line| !line.starts_with(' '))).into_iter();
+        let mut outputs = match self.run(paragraph.lines().filter(|line| !line.starts_with(' '))) {
+            Ok(outputs) => outputs.into_iter(),
+            Err(output) => return Some(output),
+        };
         let (mut command, mut output) = ("", String::new());
         for line in paragraph.lines() {
             match line.strip_prefix("  ").and_then(|expectation| expectation.split_once(' ')) {
@@ -87,7 +92,7 @@ fn slow_mqadmin_manages_the_users_of_a_mixed_cluster() {
         let is_query = paragraph.starts_with("get") || paragraph.starts_with("list");
         let deadline = Instant::now() + REPLICATION_TIMEOUT;
         while let Some(mismatch) = mqadmin.first_mismatch(paragraph) {
-            assert!(is_query && Instant::now() < deadline, "{mismatch}");
+            assert!(is_query && Instant::now() < deadline, "{mismatch}\n{}", server.logs());
         }
     }
 }
