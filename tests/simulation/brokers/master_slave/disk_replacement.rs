@@ -5,6 +5,7 @@
 //! it must then have every acknowledged message.
 
 use mqcontainer::broker::{CatchUpStatus, UpstreamStatus};
+use mqcontainer::store::DamageKind;
 
 use super::*;
 use crate::brokers::invariants::ready;
@@ -71,6 +72,12 @@ impl World {
         };
         let missing =
             self.mode.load.acknowledged_from(log_start).filter(is_old_enough).map(|message| message.physical_offset);
+        // If the first record has zeros in its properties, dispatch waits until it is compared with the leader's. The log
+        // has the messages nevertheless.
+        let view = self.store(member).view();
+        let (start, end) = view.log_range();
+        let is_held_up = view.findings().iter().any(|it| it.kind == DamageKind::Suspect && it.range.start == start);
+        let missing = missing.filter(|physical_offset| !is_held_up || *physical_offset >= end.0);
         let missing = missing.filter(|physical_offset| {
             !held.contains(physical_offset) && !self.mode.corruption.is_corrupt_at(*physical_offset)
         });
