@@ -137,6 +137,11 @@ impl Site {
     /// Closes commit log files until the newest archive has exactly these numbers of messages.
     #[track_caller]
     pub(super) fn await_archive(&self, expected: &[(&str, u64)]) {
+        self.await_archive_apart_from(None, expected);
+    }
+
+    #[track_caller]
+    fn await_archive_apart_from(&self, ignored: Option<&str>, expected: &[(&str, u64)]) {
         let expected: BTreeMap<&str, u64> = expected.iter().copied().collect();
         let started = Instant::now();
         loop {
@@ -145,7 +150,7 @@ impl Site {
             let archive = listing["brokers"][0]["archives"].as_array().unwrap().last();
             let topics = archive.into_iter().flat_map(|archive| archive["topics"].as_array().unwrap());
             let counts = topics.map(|topic| (topic["topic"].as_str().unwrap(), topic["messages"].as_u64().unwrap()));
-            if counts.collect::<BTreeMap<_, _>>() == expected {
+            if counts.filter(|(topic, _)| Some(*topic) != ignored).collect::<BTreeMap<_, _>>() == expected {
                 return;
             }
             assert!(started.elapsed() < DEADLINE, "timed out waiting for {expected:?}: {listing:#}");
@@ -420,7 +425,8 @@ fn a_restore_warns_about_messages_that_will_expire_and_can_keep_them() -> TestRe
     // A topic's settings reach the bucket after its first upload, and before the next one.
     for count in 1..=2 {
         site.shell.ok(&format!("send t {count}"));
-        site.await_archive(&[("t", count)]);
+        // The messages that close the files are archived too, and new ones can arrive faster than they expire.
+        site.await_archive_apart_from(Some("bulk"), &[("t", count)]);
     }
     process.stop()?;
     site.lose_disk()?;
