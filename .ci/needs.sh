@@ -4,7 +4,7 @@
 # but records what is missing.
 
 # The revisions of all releases, oldest first.
-releases=(98dff43 ae101f9 bf0b6357 39963ca5 a0e417b3 cf6bc774 bf940f9c)
+releases=(98dff43 ae101f9 bf0b6357 39963ca5 a0e417b3 cf6bc774 bf940f9c 3b15a70b)
 
 is_root() {
   [ "$(id -u)" -eq 0 ]

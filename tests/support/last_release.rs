@@ -8,8 +8,8 @@ use std::sync::OnceLock;
 use super::paths;
 use super::shell::Exited;
 
-pub const REVISION: &str = "bf940f9c";
-pub const VERSION: &str = "0.1.4";
+pub const REVISION: &str = "3b15a70b";
+pub const VERSION: &str = "0.1.5";
 
 /// Returns the program that `UPGRADE_FROM` names, or else a debug build of [`REVISION`]. The first build takes minutes,
 /// and needs a clone that has that revision.

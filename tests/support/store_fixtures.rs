@@ -9,8 +9,9 @@ use tempfile::TempDir;
 
 use super::{TestResult, paths};
 
-/// The stores of one format version.
+/// The stores that one release has written.
 pub struct Version {
+    /// Their format version.
     pub number: u32,
     archive: PathBuf,
 }
@@ -27,11 +28,18 @@ impl Version {
     }
 }
 
-/// Returns format version `first` and all later ones.
+/// Returns the stores of format version `first` and of all later ones. An archive's name starts with its format version.
 pub fn versions(first: u32) -> Vec<Version> {
-    let fixtures_dir = paths::repository().join("tests/fixtures/stores");
-    let versions = (first..).map(|number| Version { number, archive: fixtures_dir.join(format!("{number}.tar.gz")) });
-    let versions: Vec<Version> = versions.take_while(|version| version.archive.is_file()).collect();
+    let entries = fs::read_dir(paths::repository().join("tests/fixtures/stores")).unwrap();
+    let mut versions: Vec<Version> = entries
+        .filter_map(|entry| {
+            let archive = entry.unwrap().path();
+            let name = archive.file_name()?.to_str()?.strip_suffix(".tar.gz")?;
+            let number = name.split('-').next()?.parse().unwrap();
+            (number >= first).then_some(Version { number, archive })
+        })
+        .collect();
+    versions.sort_by(|a, b| a.archive.cmp(&b.archive));
     assert!(!versions.is_empty(), "there are no stores of format version {first}");
     versions
 }

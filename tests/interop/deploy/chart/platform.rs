@@ -17,8 +17,8 @@ use crate::support::namespaces::run_isolated;
 use crate::support::shell::Shell;
 use crate::toolchain::is_installed;
 
-/// The revisions of the releases 0.1.0 to 0.1.4.
-const OLDER_CHARTS: [&str; 5] = ["bf0b6357", "39963ca5", "a0e417b3", "cf6bc774", "bf940f9c"];
+/// The revisions of the releases 0.1.0 to 0.1.5.
+const OLDER_CHARTS: [&str; 6] = ["bf0b6357", "39963ca5", "a0e417b3", "cf6bc774", "bf940f9c", "3b15a70b"];
 
 /// Returns values with which the chart renders every kind of resource, and the further values `extra`.
 fn with_all_resources(extra: &Value) -> Value {
