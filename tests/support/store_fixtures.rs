@@ -13,7 +13,7 @@ use super::{TestResult, paths};
 pub struct Version {
     /// Their format version.
     pub number: u32,
-    archive: PathBuf,
+    pub archive: PathBuf,
 }
 
 impl Version {

@@ -27,7 +27,7 @@ fn builder(host_count: usize) -> ClusterBuilder {
 }
 
 /// Saves a store in the directory that `WRITE_STORES` names, if any.
-fn save(store: &Path, name: &str) -> TestResult<()> {
+pub fn save(store: &Path, name: &str) -> TestResult<()> {
     std::env::var_os("WRITE_STORES").map_or(Ok(()), |target| copy_dir(store, &Path::new(&target).join(name)))
 }
 

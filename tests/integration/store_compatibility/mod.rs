@@ -8,6 +8,7 @@ mod damage;
 mod hosts;
 mod light_queues;
 mod pending;
+mod promotion;
 mod server;
 mod users;
 
