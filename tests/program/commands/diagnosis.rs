@@ -74,6 +74,8 @@ async fn doctor_names_each_problem_and_its_next_step() -> TestResult<()> {
     shell.ok("send t x --count 2");
     shell.await_messages("t", 2);
     Consumer::new(&broker, "g").commit("t", 1).await;
+    let group = shell.ok("group show g");
+    assert!(group.contains("t (a||b), only one, two\n") && group.contains("t (c), only three"), "{group}");
     let peer = TestClient::new();
     register_dead_broker(&peer, &running.namesrv).await?;
     let report: Value =

@@ -1,6 +1,7 @@
 //! `mqcontainer group`: lists, shows, creates, updates, pauses, resumes, resets and deletes consumer groups.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use mqcontainer_admin::{
@@ -13,6 +14,7 @@ use mqcontainer_protocol::typed_text::is_keyword;
 
 use super::output::Table;
 use super::position::{PositionOption, parse_position};
+use super::subscriptions::fetch_subscriptions;
 use super::topic::print_applied;
 use super::values::ScopeOptions;
 use super::{Error, Output, format};
@@ -153,7 +155,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             if group.is_limited_by_rights {
                 out.note("note: this view is limited to the topics on which you have Sub or Get");
             }
-            out.show(&group, |out| print_group(&group, out))
+            let filters = if out.is_json() { BTreeMap::new() } else { differing_filters(admin, &group).await };
+            out.show(&group, |out| print_group(&group, &filters, out))
         }
         Action::Create { group, max_retries, ordered, scope } => {
             let settings = GroupSettings { max_retries, is_ordered: ordered.then_some(true) };
@@ -365,7 +368,26 @@ pub(super) fn list_table(groups: &[Group]) -> Table {
     table
 }
 
-fn print_group(group: &Group, out: &mut Output) -> Result<(), Error> {
+/// For each filter, the client ids of the consumers that have it.
+type ConsumersByFilter = BTreeMap<String, BTreeSet<String>>;
+
+/// Returns the filters of each topic on which the consumers that respond disagree.
+async fn differing_filters(admin: &AdminClient, group: &Group) -> BTreeMap<String, ConsumersByFilter> {
+    let mut by_topic: BTreeMap<String, ConsumersByFilter> = BTreeMap::new();
+    if group.consumers.len() > 1
+        && let Ok(masters) = admin.masters(&Scope::default()).await
+    {
+        for (client_id, subscriptions) in fetch_subscriptions(admin, group, &masters.value).await {
+            for (topic, filter) in subscriptions.into_iter().flatten() {
+                by_topic.entry(topic).or_default().entry(filter).or_default().insert(client_id.clone());
+            }
+        }
+    }
+    by_topic.retain(|_, filters| filters.len() > 1);
+    by_topic
+}
+
+fn print_group(group: &Group, differing: &BTreeMap<String, ConsumersByFilter>, out: &mut Output) -> Result<(), Error> {
     out.line(format!("Group:        {}", group.name))?;
     out.line(match group.lag {
         _ if group.is_broadcasting => {
@@ -385,7 +407,14 @@ fn print_group(group: &Group, out: &mut Output) -> Result<(), Error> {
     }
     out.line(format!("Max retries:  {}", group.max_retries))?;
     for (topic, expression) in group.subscriptions.iter().filter(|(topic, _)| !topic_name::is_retry(topic)) {
-        out.line(format!("Subscribes:   {topic} ({expression})"))?;
+        let Some(filters) = differing.get(topic) else {
+            out.line(format!("Subscribes:   {topic} ({expression})"))?;
+            continue;
+        };
+        for (filter, consumers) in filters {
+            let consumers = Vec::from_iter(consumers.iter().map(String::as_str)).join(", ");
+            out.line(format!("Subscribes:   {topic} ({filter}), only {consumers}"))?;
+        }
     }
     let mut consumers = Table::new(&["CONSUMER", "ADDRESS", "LANGUAGE", "VERSION"]);
     for consumer in &group.consumers {

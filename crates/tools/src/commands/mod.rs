@@ -35,6 +35,7 @@ pub mod rollout;
 mod send;
 pub mod standby;
 mod status;
+mod subscriptions;
 mod support_bundle;
 mod top;
 mod topic;

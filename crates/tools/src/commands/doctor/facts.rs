@@ -9,18 +9,16 @@ use mqcontainer_admin::{AdminClient, Broker, BrokerHealth, Group, Health, MESSAG
 use mqcontainer_env::{Disk, FdUsage, Inodes, Resolver, SystemDisk};
 use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::properties_text;
 use mqcontainer_protocol::retention::{RESERVE_TIME, RETENTION_MILLIS};
-use mqcontainer_protocol::{properties_text, topic_name};
 
 use super::Check;
+use crate::commands::subscriptions::{Subscriptions, fetch_subscriptions};
 use crate::commands::{Error, Output};
 use crate::progress::Progress;
 
-/// Maximum number of servers or consumers that are queried at a time.
+/// Maximum number of servers that are queried at a time.
 const CONCURRENT_QUERIES_MAX: usize = 32;
-
-/// One consumer's subscriptions: the normalized filter expression for each topic.
-pub(super) type Subscriptions = BTreeMap<String, String>;
 
 /// The attributes of each topic that sets an age for its messages.
 pub(super) type TopicAttributes = BTreeMap<String, BTreeMap<String, String>>;
@@ -92,10 +90,11 @@ pub(in crate::commands) async fn collect(
     let groups =
         if brokers.is_empty() { Vec::new() } else { out.warn_and_take_or_empty(admin.groups(include_system).await) };
     out.set_progress(Progress::items("groups", Some(groups.len() as u64)));
+    let reachable = Vec::from_iter(brokers.iter().filter(|it| it.error.is_none()).map(|it| it.broker.clone()));
     let mut subscriptions = BTreeMap::new();
     for group in &groups {
         if group.consumers.len() > 1 && !skipped.contains(&Check::Subscriptions) {
-            subscriptions.insert(group.name.clone(), fetch_subscriptions(admin, group, &brokers).await);
+            subscriptions.insert(group.name.clone(), fetch_subscriptions(admin, group, &reachable).await);
         }
         out.progress().advance(1);
     }
@@ -158,46 +157,4 @@ fn binds_to_loopback(config: &Command) -> bool {
 async fn is_on_this_machine(address: &str) -> bool {
     let resolved = Resolver::system().resolve(address).await.unwrap_or_default();
     resolved.iter().any(|address| UdpSocket::bind((address.ip(), 0)).is_ok())
-}
-
-/// Fetches the subscriptions from each consumer of the group (through a broker), because a broker reports only the
-/// subscriptions of the latest heartbeat.
-async fn fetch_subscriptions(
-    admin: &AdminClient,
-    group: &Group,
-    brokers: &[BrokerFacts],
-) -> BTreeMap<String, Option<Subscriptions>> {
-    let query_consumer = async |client_id: &str| {
-        for BrokerFacts { broker, .. } in brokers.iter().filter(|facts| facts.error.is_none()) {
-            match admin.subscriptions_of_consumer(broker, &group.name, client_id).await {
-                Ok(reported) => {
-                    let without_retry_topics = reported.into_iter().filter(|data| !topic_name::is_retry(&data.topic));
-                    return Some(
-                        without_retry_topics
-                            .map(|data| (data.topic, normalize_expression(&data.expression_type, &data.sub_string)))
-                            .collect(),
-                    );
-                }
-                // An error response suggests that the consumer is connected to another broker, so try the next one.
-                Err(error) if error.response_code().is_some() => {}
-                Err(_) => break,
-            }
-        }
-        None
-    };
-    let queries = stream::iter(&group.consumers)
-        .map(|consumer| async { (consumer.client_id.clone(), query_consumer(&consumer.client_id).await) });
-    queries.buffered(CONCURRENT_QUERIES_MAX).collect().await
-}
-
-/// Returns a canonical form of a filter expression, so that equivalent tag expressions such as `a||b` and `b || a`
-/// compare equal.
-fn normalize_expression(expression_type: &str, expression: &str) -> String {
-    if expression_type == "SQL92" {
-        return expression.trim().to_owned();
-    }
-    let mut tags: Vec<&str> = expression.split("||").map(str::trim).filter(|tag| !tag.is_empty()).collect();
-    tags.sort_unstable();
-    tags.dedup();
-    if tags.is_empty() { "*".to_owned() } else { tags.join("||") }
 }

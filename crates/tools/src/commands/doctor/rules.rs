@@ -8,10 +8,11 @@ use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::host_port::HostPort;
 use mqcontainer_protocol::retention::RESERVE_TIME;
 
-use super::facts::{BrokerFacts, Facts, Subscriptions};
+use super::facts::{BrokerFacts, Facts};
 use super::{Check, Diagnosis, placement, replicas, retries};
 use crate::commands::format;
 use crate::commands::retention::USE_RESERVE_TIME_KEY;
+use crate::commands::subscriptions::Subscriptions;
 
 /// A problem is reported if the open file limit is below this value, which a busy broker needs for its connections.
 const FILE_LIMIT_MIN: u64 = 16_384;
@@ -175,8 +176,10 @@ fn check_subscriptions(group: &str, consumers: &BTreeMap<String, Option<Subscrip
     if variants.len() > 1 {
         let describe = |(subscriptions, client_id)| format!("{client_id} has {subscriptions:?}");
         let examples = variants.into_iter().map(describe).collect::<Vec<_>>().join("; ");
-        let problem = format!("the consumers of {group} subscribe differently, so messages are skipped: {examples}");
-        let next_step = "Give them the same topics and filters, or separate groups.";
+        let problem = format!(
+            "the consumers of {group} subscribe differently, so messages may wait for a subscriber: {examples}"
+        );
+        let next_step = "Finish the rollout, or give them separate groups.";
         report.add(Check::Subscriptions, Finding::problem(Subject::Group(group.to_owned()), problem), next_step);
     }
     let unresponsive_count = consumers.values().filter(|subscriptions| subscriptions.is_none()).count();
