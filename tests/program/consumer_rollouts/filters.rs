@@ -5,7 +5,7 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::java_hash::string_hash;
 use mqcontainer::protocol::record::{BodyCrc, records};
-use mqcontainer::proxy::api::FilterType;
+use mqcontainer::proxy::api::{Code, Duration, FilterType, ReceiveMessageRequest};
 use serde_json::json;
 
 use super::*;
@@ -46,7 +46,8 @@ impl Instance {
         let subscription = json!({
             "topic": topic, "expressionType": kind, "subString": expression, "codeSet": codes, "subVersion": version,
         });
-        let group = json!({ "groupName": GROUP, "subscriptionDataSet": [subscription] });
+        let retries = json!({ "topic": format!("%RETRY%{GROUP}"), "subString": "*" });
+        let group = json!({ "groupName": GROUP, "subscriptionDataSet": [subscription, retries] });
         let heartbeat = json!({ "clientID": self.id, "consumerDataSet": [group] });
         assert_eq!(self.call(command_with_body(request::HEART_BEAT, &[], &heartbeat)).await.code, response::SUCCESS);
     }
@@ -89,19 +90,19 @@ async fn a_pull_without_a_heartbeat_is_filtered_only_by_an_unambiguous_version()
     let broker = cluster.host("a").broker("a");
     send(&broker, &ALL_TAGS).await;
     let [old, new, reconnected] = ["old", "new", "new"].map(|id| Instance::new(&broker, id));
-    let unfiltered = Ok(ALL_TAGS.join(" "));
     let refused = Err(response::SUBSCRIPTION_NOT_LATEST);
-    for (old_filter, new_filter, in_doubt) in [(OLD_TAGS, NEW_TAGS, unfiltered), (OLD_SQL, NEW_SQL, refused.clone())] {
+    new.subscribe(TOPIC, NEW_TAGS, 5).await;
+    assert_eq!(reconnected.pull("TAG", 7).await, Ok(ALL_TAGS.join(" ")), "while all agree, the client filters");
+    for (old_filter, new_filter) in [(OLD_TAGS, NEW_TAGS), (OLD_SQL, NEW_SQL)] {
         let kind = new_filter.kind;
         new.subscribe(TOPIC, new_filter, 5).await;
         old.subscribe(TOPIC, old_filter, 9).await;
         assert_eq!(reconnected.pull(kind, 5).await.unwrap(), "refunded paid");
-        assert_eq!(reconnected.pull(kind, 7).await, in_doubt);
-        assert_eq!(reconnected.pull("TAG", 0).await, in_doubt, "a pull as Go sends it");
-        let with_version_of_other = new.pull(kind, 9).await;
-        assert!([&in_doubt, &refused].contains(&&with_version_of_other), "{with_version_of_other:?}");
+        assert_eq!(reconnected.pull(kind, 7).await, refused);
+        assert_eq!(reconnected.pull("TAG", 0).await, refused, "a pull as Go sends it");
+        assert_eq!(new.pull(kind, 9).await, refused, "a pull with the version of another member");
         old.subscribe(TOPIC, old_filter, 5).await;
-        assert_eq!(reconnected.pull(kind, 5).await, in_doubt);
+        assert_eq!(reconnected.pull(kind, 5).await, refused);
     }
 }
 
@@ -115,9 +116,9 @@ async fn relayed_pulls_keep_their_members_filters() {
     old.subscribe(TOPIC, OLD_SQL, 9).await;
     cluster.shell().ok(&format!("broker elect a --id {} --yes", (master + 1) % 3));
     cluster.await_health(3);
-    send(&cluster.hosts[cluster.master()].broker("a"), &ALL_TAGS).await;
+    send(&cluster.hosts[cluster.master()].broker("a"), &["paid", "other", "refunded"]).await;
     assert_eq!(old.pull("SQL92", 9).await.unwrap(), "paid");
-    assert_eq!(new.pull("SQL92", 5).await.unwrap(), "refunded paid");
+    assert_eq!(new.pull("SQL92", 5).await.unwrap(), "paid refunded");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,21 +144,26 @@ async fn held_polls_skip_nothing_after_their_consumer_has_changed_its_filter() {
     assert_eq!((pulled.ext.get("nextBeginOffset"), popped.code), (Some("0"), response::POLLING_TIMEOUT));
 }
 
-/// This is the procedure in `docs/messaging/filtering.md`.
 #[tokio::test(flavor = "multi_thread")]
-async fn old_instances_skip_nothing_while_their_group_is_paused() {
-    let cluster = start(Mode::MasterSlave, 1);
-    let host = cluster.host("a");
-    let proxy = host.address("proxy.grpcServerPort").parse().unwrap();
-    cluster.shell().ok("group pause billing");
-    send(&host.broker("a"), &["refunded"]).await;
-    let old = Instance::new(&host.broker("a"), "old");
-    old.subscribe(TOPIC, OLD_TAGS, i64::MAX).await;
-    let pulled = old.call(with_fields(pull_command(TOPIC, QueueOffset(0)), &[("sysFlag", "0")])).await;
-    assert_eq!(pulled.ext.get("nextBeginOffset"), Some("0"));
-    let pop = [("topic", TOPIC), ("queueId", "0"), ("maxMsgNums", "32"), ("invisibleTime", "60000"), ("exp", "paid")];
-    assert_eq!(old.call(command(request::POP_MESSAGE, &pop)).await.code, response::POLLING_TIMEOUT);
-    cluster.shell().ok("group resume billing");
-    let new = grpc::Client::connect_to(proxy, "new").await;
-    assert_eq!(new.next_message(&grpc::filtered_poll(FilterType::Tag, NEW_TAGS.expression)).await.body, "refunded");
+async fn an_old_grpc_consumer_skips_nothing_after_a_crash_of_the_master() {
+    let mut cluster = start(Mode::Dledger, 3);
+    let master = cluster.master();
+    let proxy_of = |host: usize| cluster.hosts[host].address("proxy.grpcServerPort").parse().unwrap();
+    let (lost_proxy, other_proxy) = (proxy_of(master), proxy_of((master + 1) % 3));
+    let [old_poll, new_poll] = [OLD_TAGS, NEW_TAGS].map(|filter| ReceiveMessageRequest {
+        long_polling_timeout: Some(Duration::from_millis(100)),
+        ..grpc::filtered_poll(FilterType::Tag, filter.expression)
+    });
+    let old = grpc::Client::connect_to(other_proxy, "old").await;
+    let new = grpc::Client::connect_to(lost_proxy, "new").await;
+    let finds_nothing = async |client: &grpc::Client, poll| client.receive(poll).await.0 == Code::MessageNotFound;
+    until("the new consumer is served", || finds_nothing(&new, &new_poll)).await;
+    until("the old consumer is served", || finds_nothing(&old, &old_poll)).await;
+    send(&cluster.hosts[master].broker("a"), &["paid", "refunded"]).await;
+    assert_eq!(old.next_message(&old_poll).await.body, "paid");
+
+    cluster.hosts[master].kill();
+    until("the next master serves the old consumer", || finds_nothing(&old, &old_poll)).await;
+    let new = grpc::Client::connect_to(other_proxy, "new").await;
+    assert_eq!(new.next_message(&new_poll).await.body, "refunded");
 }

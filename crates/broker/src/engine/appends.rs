@@ -80,6 +80,7 @@ impl Core {
                     self.respond_all(responses.into_replies(), actions);
                 }
             }
+            AfterAppend::Diversion(diversion) => self.on_diverted(*diversion, result, actions),
             AfterAppend::TermState => self.on_term_state_appended(result),
             AfterAppend::LiteJournal => lite::on_journal_appended(context, result),
             AfterAppend::Floor(purge) => {

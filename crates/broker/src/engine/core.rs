@@ -260,6 +260,7 @@ impl Core {
             Event::PullCreditUnused { group, messages } => consumer_state.throttles.refund(&group, messages),
             Event::PopScanned(scanned) => self.pop_handler().on_scan_result(scanned, actions),
             Event::PullEmpty { pull, read } => self.on_pull_empty(pull, &read, actions),
+            Event::PullSorted(sorted) => self.on_pull_sorted(*sorted, actions),
             Event::SendBackRead { send_back, lookup } => {
                 ha.term_state.pending_writes.remove(&send_back.request_id);
                 self.send_back_handler().on_send_back_read(&send_back, lookup, actions)
@@ -319,12 +320,10 @@ impl Core {
             Event::AwaitingStop => self.release_long_polls(actions),
             Event::Stopping => self.on_stopping(now, actions),
         }
+        self.follow_members();
         append_metadata_changes(&mut self.metadata, &self.ha, &self.context, now, first_new_action, actions);
-        record_creation_latency(
-            &mut self.metadata.creation_latency,
-            self.context.time.steady,
-            &actions[first_new_action..],
-        );
+        let new_actions = &actions[first_new_action..];
+        record_creation_latency(&mut self.metadata.creation_latency, self.context.time.steady, new_actions);
     }
 
     /// Runs after every batch of events: handles timeouts and due work, and saves or announces changes. `day` is the
@@ -334,6 +333,7 @@ impl Core {
         let steady = self.context.time.steady;
         self.responder().respond_to_timed_out(actions);
         self.end_outdated_polls(actions);
+        self.load_filters_for_role();
         self.wake_polls_with_credit(actions);
         let due_pulls = self.consumer_state.pending_pulls.release_due(steady);
         read_again(&mut self.consumer_state, &self.context, due_pulls, actions);
@@ -375,6 +375,7 @@ impl Core {
             self.last_housekeeping = steady;
             self.run_housekeeping(actions);
         }
+        self.save_filters(actions);
         notify_changed_groups(&self.metadata, &mut self.clients, &self.context, actions);
         self.metadata_files().persist_due_files(actions);
         let revisions = self.revisions();
@@ -492,6 +493,7 @@ impl Core {
         self.lite_handler().on_connection_closed(Some(connection), actions);
         self.pop.cancel_polls_of(connection, None, &self.context, actions);
         self.consumer_state.broadcast_resets.on_connection_closed(connection);
+        self.consumer_state.group_filters.on_connection_closed(connection);
         for pull in self.consumer_state.pending_pulls.release_connection(connection) {
             // The connection is closed, so this response is never delivered. It only makes the actor drop its entry for
             // the request.
@@ -499,7 +501,7 @@ impl Core {
         }
     }
 
-    fn on_pull_completed(&mut self, pull: &PullCompleted) {
+    pub(super) fn on_pull_completed(&mut self, pull: &PullCompleted) {
         let now = self.context.time.steady;
         let messages = pull.messages as u64;
         self.stats.record_delivery(now, &pull.topic, &pull.group, messages, pull.bytes as u64);

@@ -18,6 +18,7 @@ impl Core {
         inactive.dedup();
         let reason = "no heartbeat for 120 s";
         actions.extend(inactive.into_iter().map(|connection| Action::Disconnect { connection, reason }));
+        self.refresh_filters();
         self.lite.housekeeping(&self.context);
         self.clients.locks.expire(now);
         self.consumer_state.throttles.remove_expired_claims(now);

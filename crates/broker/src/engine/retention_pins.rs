@@ -69,9 +69,10 @@ impl AfterAppend {
             }
             // This is a delayed message that is copied forward as a timer message.
             AfterAppend::Delayed { topic, .. } if **topic == *WHEEL_TIMER => Priority::Essential,
-            AfterAppend::Transaction(_) | AfterAppend::Delayed { .. } | AfterAppend::Recall { .. } => {
-                Priority::PendingWork
-            }
+            AfterAppend::Transaction(_)
+            | AfterAppend::Delayed { .. }
+            | AfterAppend::Recall { .. }
+            | AfterAppend::Diversion(_) => Priority::PendingWork,
             // Without these, a group has no leader, forgets its consumers' progress, and can neither admit a new consumer
             // group nor delete a topic.
             AfterAppend::TermMarker { .. } | AfterAppend::Offsets { .. } | AfterAppend::MetadataChange { .. } => {

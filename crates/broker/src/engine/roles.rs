@@ -119,6 +119,8 @@ impl Core {
             broadcast_resets,
             // A step-down has released them, and a slave's pulls may keep waiting after its promotion.
             pending_pulls: _,
+            // It follows the role itself, because a configured master and a restart need the same.
+            group_filters: _,
             // These are local to the replica, and outlive the term.
             promoted: _,
             filters: _,

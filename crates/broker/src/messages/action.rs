@@ -33,6 +33,7 @@ use crate::features::ha::upstream::MasterAddresses;
 use crate::features::pop::PopAppendTag;
 use crate::features::pop::assignment::AssignmentPlan;
 use crate::features::pull::long_poll::Pull;
+use crate::features::pull::sorted_read::Diversion;
 use crate::features::retention::PendingPurge;
 use crate::features::send::fast_path::AcceptedSend;
 use crate::features::send::reply::{PendingReply, Requester};
@@ -355,6 +356,7 @@ impl AfterAppend {
             self,
             AfterAppend::Transaction(_)
                 | AfterAppend::SendBack { .. }
+                | AfterAppend::Diversion(_)
                 | AfterAppend::Delayed { .. }
                 | AfterAppend::Timer { .. }
                 | AfterAppend::Pop(_)
@@ -398,6 +400,8 @@ pub enum AfterAppend {
         /// The durability required before responding.
         durability: Durability,
     },
+    /// The copies of the messages that a pull leaves to other members of its group.
+    Diversion(Box<Diversion>),
     /// The delivery of a delayed message that is due.
     Delayed {
         /// Delay level, from 1.

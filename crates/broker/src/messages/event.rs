@@ -26,6 +26,7 @@ use crate::features::ha::term_state::records::SnapshotRead;
 use crate::features::lite::{LiteReadResult, ReadOutcome};
 use crate::features::pop::PopScanResult;
 use crate::features::pull::long_poll::Pull;
+use crate::features::pull::sorted_read::SortedPull;
 use crate::features::retention::FloorSearched;
 use crate::features::retry::send_back::SendBack;
 use crate::features::scheduled::delay::reader::DelayedEntry;
@@ -76,6 +77,8 @@ pub enum Event {
         /// The status and offsets that the store returned.
         read: ReadResult,
     },
+    /// A read finished for a pull whose group has different filters.
+    PullSorted(Box<SortedPull>),
     /// The message that a consumer sent back has been read.
     SendBackRead {
         /// The request.
@@ -231,6 +234,13 @@ pub struct PullCompleted {
     pub credit: usize,
 }
 
+impl PullCompleted {
+    pub(crate) fn of(pull: &Pull, read: &ReadResult, messages: usize) -> PullCompleted {
+        let (topic, group, credit) = (Arc::clone(&pull.topic), Arc::clone(&pull.group), pull.credit.messages());
+        PullCompleted { topic, group, queue: pull.queue, next: read.next, messages, bytes: read.bytes, credit }
+    }
+}
+
 impl Event {
     /// If this event is the result of a scan, returns the size of the messages that were read for `connection`. Returns
     /// 0 for any other event.
@@ -239,6 +249,7 @@ impl Event {
         match self {
             Event::PopScanned(scanned) => scanned.response_bytes_for(connection),
             Event::LiteRead(read_result) => read_result.bytes(),
+            Event::PullSorted(sorted) => sorted.bytes(),
             _ => 0,
         }
     }
@@ -247,6 +258,12 @@ impl Event {
 impl From<PopScanResult> for Event {
     fn from(result: PopScanResult) -> Event {
         Event::PopScanned(result)
+    }
+}
+
+impl From<SortedPull> for Event {
+    fn from(result: SortedPull) -> Event {
+        Event::PullSorted(Box::new(result))
     }
 }
 

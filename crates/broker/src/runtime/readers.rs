@@ -30,10 +30,10 @@ use super::actor::TaskResult;
 use crate::basics::error::Error;
 use crate::basics::scan::Scan;
 use crate::features::admin::query_message::Query;
-use crate::features::pull::long_poll::Pull;
+use crate::features::pull::long_poll::{Pull, Sharing};
 use crate::handlers::pull;
 use crate::messages::event::{Event, PullCompleted};
-use crate::tables::filter::retry::filter_batch;
+use crate::tables::filter::retry::{filter_batch, is_diverted};
 
 /// The maximum number of concurrent disk reads of one broker, per unit of the setting `io_weight`, which is the
 /// broker's share of the I/O pool.
@@ -510,10 +510,7 @@ fn to_broker_error(error: ReadError) -> Error {
 
 /// Builds the report for the Core and the response for a pull that found messages.
 fn build_pull_response(pull: &Pull, batch: ReadBatch) -> (PullCompleted, Command) {
-    let (topic, group) = (Arc::clone(&pull.topic), Arc::clone(&pull.group));
-    let (next, messages, bytes) = (batch.result.next, batch.lengths.len(), batch.result.bytes);
-    let credit = pull.credit.messages();
-    let completed = PullCompleted { topic, group, queue: pull.queue, next, messages, bytes, credit };
+    let completed = PullCompleted::of(pull, &batch.result, batch.lengths.len());
     (completed, pull::pull_response(pull, &batch.result, batch.records))
 }
 
@@ -523,9 +520,9 @@ pub(crate) fn read_batch(view: &View, pull: &Pull, read_mode: ReadMode) -> Resul
     if pull.retry_filter.is_none() && pull.scope.is_unrestricted() {
         return Ok(batch);
     }
-    Ok(filter_batch(batch, |record| match &pull.retry_filter {
-        Some(filter) if !filter.accepts(record) => Selection::Skip,
-        _ => pull.scope.select(&pull.group, record.topic, record.properties),
+    Ok(filter_batch(batch, |record| match pull.select(record) {
+        Selection::Deliver if pull.sharing == Sharing::Retries && is_diverted(record) => Selection::Withhold,
+        selection => selection,
     }))
 }
 

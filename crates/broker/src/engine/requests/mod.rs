@@ -138,6 +138,7 @@ impl Core {
                 return transactions::handle(transactions, metadata, context, to, command, actions);
             }
             request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => {
+                self.load_filters_for_role();
                 return deferred(self.pull_handler().handle_pull(now, to, client, command, actions));
             }
             request::POP_MESSAGE..=request::POLLING_INFO | request::BATCH_ACK_MESSAGE => {

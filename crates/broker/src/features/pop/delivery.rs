@@ -84,10 +84,11 @@ impl PopService {
         }
         // A poll that gets no messages normally waits for another read. If this read made no progress in a queue, the
         // poll gets an empty response instead, so that the same read is not repeated forever.
-        let is_stuck = batch
-            .queue_batches
-            .iter()
-            .any(|queue_batch| queue_batch.scanned.is_empty() && queue_batch.undeliverable_offsets.is_empty());
+        let is_stuck =
+            batch.queue_batches.iter().any(|QueueBatch { scanned, undeliverable_offsets, stopped_from, .. }| {
+                scanned.is_empty() && undeliverable_offsets.is_empty() && stopped_from.is_none()
+            });
+        self.polls.add_stops(cx.broker.time.steady, topic_group, &batch.poll, &batch.queue_batches);
         let pop_time = self.pop_time(&batch, cx.broker);
         for queue_batch in &batch.queue_batches {
             queue_batch

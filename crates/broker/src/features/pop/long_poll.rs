@@ -18,9 +18,12 @@ use mqcontainer_store::Arrival;
 
 use super::inflight::GroupQueue;
 use super::obstacles::{Obstacle, Obstacles};
-use super::reader::FetchResult;
+use super::reader::{FetchResult, QueueBatch};
+use super::stops::Stops;
 use crate::basics::request::RequestId;
 use crate::tables::clients::subscriptions::FilterChange;
+use crate::tables::filter::groups::GroupFilters;
+use crate::tables::filter::selector::{ReadFilters, Selector};
 use crate::tables::offsets::TopicGroup;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +52,8 @@ pub(crate) struct Poll {
     pub attempt_id: Option<Arc<str>>,
     pub tags: TagFilter,
     pub sql_filter: Option<Arc<Filter>>,
+    /// The same filter, for comparison with those of other members. `None` if the poll takes every message.
+    pub selector: Option<Arc<Selector>>,
     /// The messages that access control lets the consumer read.
     pub scope: RecordScope,
     /// The time at which the poll gets an empty response.
@@ -67,6 +72,11 @@ impl Poll {
     /// notification, whose response carries no messages.
     pub(crate) fn recipient(&self) -> Option<ConnectionId> {
         (self.kind != PollKind::Notification).then_some(self.connection)
+    }
+
+    /// Returns the filters that a read must apply, if other members of the group have different ones.
+    pub(crate) fn read_filters(&self, groups: &GroupFilters, pair: &TopicGroup) -> Option<ReadFilters> {
+        groups.for_read(&pair.group, &pair.topic, self.selector.as_ref()?, None)
     }
 
     /// Returns whether the poll reads this queue of its topic or of a retry topic. Every poll reads the retry topics.
@@ -107,6 +117,7 @@ pub(crate) struct PollQueue {
     /// The credit that the read in progress has taken from a limited group.
     pub credit_in_read: usize,
     pub obstacles: Obstacles,
+    pub stops: Stops,
     /// The group's retry topics for this topic, in the v1 and v2 naming.
     pub retry_topics: [Arc<str>; 2],
     /// A counter of served pops, which rotates the queue that each pop reads first.
@@ -190,6 +201,7 @@ impl Polls {
                 read_state: ReadState::Idle,
                 credit_in_read: 0,
                 obstacles: Obstacles::default(),
+                stops: Stops::default(),
                 retry_topics,
                 first_queue_rotation: poll.request_id.0 as usize,
                 overdue_count: 0,
@@ -281,6 +293,17 @@ impl Polls {
         }
         let retry_at = poll_queue.obstacles.insert(now, obstacle);
         self.retries.extend(retry_at.map(|retry_at| (retry_at, topic_group.clone())));
+    }
+
+    /// Records the queues in which a poll has stopped at a message for other members.
+    pub(crate) fn add_stops(&mut self, now: Moment, topic_group: &TopicGroup, poll: &Poll, batches: &[QueueBatch]) {
+        for QueueBatch { queue, stopped_from, .. } in batches {
+            if let Some(head) = *stopped_from
+                && let Some(poll_queue) = self.poll_queues.get_mut(topic_group)
+            {
+                self.retries.insert((poll_queue.stops.insert(now, queue, head, poll), topic_group.clone()));
+            }
+        }
     }
 
     pub(crate) fn on_fetched(&mut self, now: Moment, FetchResult { topic_group, fetched, failure }: FetchResult) {

@@ -2,7 +2,8 @@
 //! acknowledged in time (Java: `PopMessageProcessor`, `AckMessageProcessor`, `PopReviveService`).
 //!
 //! 1. A pop waits in `long_poll.rs`. `read_plan.rs` chooses its queues, and `reader.rs` reads them. `obstacles.rs`
-//!    keeps what cannot be read from delaying the rest. `credit.rs` applies the group's rate limit.
+//!    keeps what cannot be read from delaying the rest. `credit.rs` applies the group's rate limit, and
+//!    `stops.rs` leaves a message to the members that subscribe to it.
 //! 2. `delivery.rs` records each delivered message as a *lease* in `inflight/`. `ack.rs` ends or extends leases.
 //! 3. `revive_log_writer.rs` writes these changes to the revive topic. The responses are sent after that write.
 //! 4. `revive.rs` copies a message whose invisible time has ended to the retry topic.
@@ -45,6 +46,7 @@ pub(crate) mod revive;
 pub(crate) mod revive_log_reader;
 mod revive_log_writer;
 pub(crate) mod service;
+mod stops;
 #[cfg(test)]
 mod tests;
 mod timer_records;
@@ -61,6 +63,7 @@ use mqcontainer_store::Append;
 use crate::basics::context::BrokerContext;
 use crate::basics::effects::Effects;
 use crate::basics::request::{Client, RequestId};
+use crate::tables::filter::groups::GroupFilters;
 use crate::tables::filter::sql::FilterCache;
 use crate::tables::metadata::Metadata;
 use crate::tables::metrics::stats::Stats;
@@ -183,6 +186,7 @@ pub(crate) struct Context<'a> {
     pub(crate) offsets: &'a mut ConsumerOffsets,
     pub(crate) added_queues: &'a AddedQueues,
     pub(crate) filters: &'a mut FilterCache,
+    pub(crate) group_filters: &'a mut GroupFilters,
     pub(crate) throttles: &'a mut Throttles,
     pub(crate) stats: &'a mut Stats,
     pub(crate) effects: &'a mut dyn Effects<PopEffect>,

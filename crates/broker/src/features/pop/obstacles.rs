@@ -164,6 +164,7 @@ mod tests {
             attempt_id: None,
             tags: TagFilter::All,
             sql_filter: None,
+            selector: None,
             scope: RecordScope::default(),
             deadline: Moment(0),
             credit_deadline: Moment(0),

@@ -110,7 +110,8 @@ impl PopService {
         let Some(poll_queue) = self.polls.get_mut(&read.topic_group) else { return };
         poll_queue.obstacles.exclude_from(&mut read.backlogs);
         if let Some(obstacle) = poll_queue.obstacles.begin_fetch(cx.broker.time.steady) {
-            let fetch = Fetch { run_id: self.id, topic_group: read.topic_group.clone(), obstacle };
+            let filters = obstacle.poll.read_filters(cx.group_filters, &read.topic_group);
+            let fetch = Fetch { run_id: self.id, topic_group: read.topic_group.clone(), obstacle, filters };
             cx.effects.push(PopEffect::Fetch(Arc::new(fetch)));
         }
     }
@@ -152,6 +153,7 @@ impl PopService {
                     backlog_indexes,
                     messages_max: poll.messages_max,
                     is_repeated_attempt: true,
+                    filters: None,
                 });
                 // No other messages can stand in for these, which were read a moment ago and are normally cached.
                 read.may_wait_for_archive = true;
@@ -296,6 +298,7 @@ impl PopService {
         let mut unassigned_messages: usize = read.backlogs.iter().map(QueueBacklog::len).sum();
         let mut timed_out = BTreeSet::new();
         let mut next_credit_deadline = None;
+        poll_queue.stops.expire(cx.broker.time.steady);
         for WaitingPoll { poll, scanned_to, was_congested, .. } in &mut poll_queue.waiting {
             let is_overdue = poll.deadline <= cx.broker.time.steady;
             let can_add_poll = unassigned_messages > 0 && read.plans.len() < POLLS_PER_READ_MAX;
@@ -328,6 +331,7 @@ impl PopService {
                 backlog_indexes = (read.backlogs.len()..).take(own_backlogs.len()).collect();
                 read.backlogs.extend(own_backlogs);
             }
+            backlog_indexes.retain(|backlog_index| !poll_queue.stops.holds(&read.backlogs[*backlog_index], poll));
             if backlog_indexes.is_empty() {
                 timed_out
                     .extend((is_overdue && !poll_queue.obstacles.is_worth_waiting(poll)).then_some(poll.request_id));
@@ -345,8 +349,8 @@ impl PopService {
                 let order = QueueOrder::new(pop_count, poll, priority_order_percent, &cx.broker.config.pop);
                 order.arrange(&mut backlog_indexes, &read.backlogs);
                 unassigned_messages = unassigned_messages.saturating_sub(messages_max);
-                let poll = Arc::clone(poll);
-                read.plans.push(PollPlan { poll, backlog_indexes, messages_max, is_repeated_attempt: false });
+                let (poll, filters) = (Arc::clone(poll), poll.read_filters(cx.group_filters, &read.topic_group));
+                read.plans.push(PollPlan { poll, backlog_indexes, messages_max, is_repeated_attempt: false, filters });
             }
         }
         if let Some(deadline) = next_credit_deadline {

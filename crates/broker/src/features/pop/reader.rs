@@ -26,6 +26,7 @@ use crate::basics::request::fits_into_response;
 use crate::basics::scan::Scan;
 use crate::tables::filter::budget::FilterBudget;
 use crate::tables::filter::retry::RetryFilter;
+use crate::tables::filter::selector::{Claim, ReadFilters};
 use crate::tables::offsets::TopicGroup;
 
 /// A response takes no more messages once it has reached this size.
@@ -73,6 +74,11 @@ impl QueueBacklog {
         self.redeliveries.len() + usize::try_from(self.unread.end - self.unread.start).unwrap_or(0)
     }
 
+    /// Returns the offset of the message that a poll examines first.
+    pub(crate) fn head(&self) -> QueueOffset {
+        self.redeliveries.first().map_or(self.unread.start, |(_, lease)| lease.offset)
+    }
+
     pub(crate) fn can_serve(&self, poll: &Poll) -> bool {
         self.len() > 0 && poll.reads_queue(self.queue.id, self.is_retry) && !(poll.is_ordered && self.is_blocked)
     }
@@ -115,6 +121,8 @@ pub(crate) struct PollPlan {
     pub messages_max: usize,
     /// Whether the client has repeated a pop with the same `attemptId`. It gets the messages of that attempt again.
     pub is_repeated_attempt: bool,
+    /// Set if other members of the group have different filters.
+    pub filters: Option<ReadFilters>,
 }
 
 #[derive(Debug)]
@@ -134,6 +142,8 @@ pub(crate) struct QueueBatch {
     pub scanned: Range<QueueOffset>,
     /// In-flight messages that the store no longer has, or that the backlog's `retry_filter` rejects.
     pub undeliverable_offsets: Vec<QueueOffset>,
+    /// The head that the backlog had, if the poll has stopped at a message for other members.
+    pub stopped_from: Option<QueueOffset>,
 }
 
 /// The messages that a poll has taken from all of its queues.
@@ -198,8 +208,8 @@ impl<E: From<PopScanResult>> Scan<E> for PopRead {
         let mut reader = Reader::new(view, read_mode, self.may_wait_for_archive);
         let mut backlogs = self.backlogs.clone();
         let mut batches = Vec::with_capacity(self.plans.len());
-        for PollPlan { poll, backlog_indexes, messages_max, is_repeated_attempt } in &self.plans {
-            (reader.messages_left, reader.response_bytes) = (*messages_max, 0);
+        for PollPlan { poll, backlog_indexes, messages_max, is_repeated_attempt, filters } in &self.plans {
+            (reader.messages_left, reader.response_bytes, reader.filters) = (*messages_max, 0, filters.as_ref());
             if !reader.can_continue() {
                 break;
             }
@@ -228,7 +238,7 @@ impl<E: From<PopScanResult>> Scan<E> for PopRead {
     }
 
     fn is_filtering(&self) -> bool {
-        self.plans.iter().any(|plan| plan.poll.sql_filter.is_some())
+        self.plans.iter().any(|plan| plan.poll.sql_filter.is_some() || plan.filters.is_some())
     }
 
     fn messages_max(&self) -> Option<usize> {
@@ -262,6 +272,7 @@ pub(crate) struct Fetch {
     pub run_id: u64,
     pub topic_group: TopicGroup,
     pub obstacle: Obstacle,
+    pub filters: Option<ReadFilters>,
 }
 
 #[derive(Debug)]
@@ -284,13 +295,13 @@ impl<E: From<PopScanResult>> Scan<E> for Fetch {
         let Obstacle { poll, backlog, .. } = &self.obstacle;
         let may_wait_for_archive = true;
         let mut reader = Reader::new(view, read_mode, may_wait_for_archive);
-        reader.messages_left = poll.messages_max;
+        (reader.messages_left, reader.filters) = (poll.messages_max, self.filters.as_ref());
         reader.take(&mut backlog.clone(), poll)?;
         Ok(self.result_event(reader.obstacles.pop()))
     }
 
     fn is_filtering(&self) -> bool {
-        self.obstacle.poll.sql_filter.is_some()
+        self.obstacle.poll.sql_filter.is_some() || self.filters.is_some()
     }
 
     fn failure_event(&self, reason: String) -> E {
@@ -310,6 +321,10 @@ struct Reader<'a> {
     messages_left: usize,
     /// The size of the messages that the current poll has taken.
     response_bytes: usize,
+    /// The filters of the current poll's group, if they differ.
+    filters: Option<&'a ReadFilters>,
+    /// Whether the next message of the current backlog is only for other members.
+    has_stopped: bool,
     may_wait_for_archive: bool,
     obstacles: Vec<Obstacle>,
 }
@@ -324,6 +339,8 @@ impl<'a> Reader<'a> {
             scanned_messages: 0,
             messages_left: 0,
             response_bytes: 0,
+            filters: None,
+            has_stopped: false,
             may_wait_for_archive,
             obstacles: Vec::new(),
         }
@@ -346,6 +363,7 @@ impl<'a> Reader<'a> {
     fn can_continue(&self) -> bool {
         // A failure ends the read, because each further one could take as long as the bucket's timeout.
         self.obstacles.last().is_none_or(|obstacle| obstacle.error.is_none())
+            && !self.has_stopped
             && self.messages_left > 0
             && self.response_bytes < RESPONSE_BYTES_MAX
             && self.bytes_read < READ_BYTES_MAX
@@ -358,6 +376,7 @@ impl<'a> Reader<'a> {
         let (start, mut undeliverable_offsets) = (backlog.unread.start, Vec::new());
         let mut messages = Vec::with_capacity(self.messages_left.min(backlog.len()));
         let is_blocked = |backlog: &QueueBacklog| poll.is_ordered && backlog.is_blocked;
+        let head = backlog.head();
         while self.can_continue() && !backlog.redeliveries.is_empty() && !is_blocked(backlog) {
             let (id, lease) = backlog.redeliveries.remove(0);
             let record = match read_in_flight_message(self.view, &backlog.queue, &lease, self.read_mode) {
@@ -377,6 +396,11 @@ impl<'a> Reader<'a> {
                 // Another user may have popped the message, or a forged handle may have created its lease. It stays in
                 // flight for a consumer that may read it.
                 Some(record) if !backlog.is_in_scope(poll, &record) => self.bytes_read += record.len(),
+                // The client would acknowledge it without passing it to the application.
+                Some(record) if self.is_for_other_members(&record)? => {
+                    backlog.redeliveries.insert(0, (id, lease));
+                    self.has_stopped = true;
+                }
                 // So large a record also ends the read. A later poll gets it.
                 Some(record) if !fits_into_response(self.response_bytes, &record) => {
                     self.bytes_read += record.len();
@@ -410,7 +434,23 @@ impl<'a> Reader<'a> {
             messages,
             scanned: start..backlog.unread.start,
             undeliverable_offsets,
+            stopped_from: std::mem::take(&mut self.has_stopped).then_some(head),
         })
+    }
+
+    fn is_for_other_members(&mut self, record: &[u8]) -> Result<bool, ReadError> {
+        let Some(filters) = self.filters else { return Ok(false) };
+        let Ok(record) = RecordView::parse(record, BodyCrc::Trust) else { return Ok(false) };
+        Ok(filters.claim(&record, &mut self.filter_budget)? == Claim::Other)
+    }
+
+    /// Decides about an unread message whose tag has a hash code that one of the filters selects.
+    fn claim(&mut self, poll: &Poll, record: &RecordView<'_>) -> Result<Claim, ReadError> {
+        match (self.filters, &poll.sql_filter) {
+            (Some(filters), _) => filters.claim(record, &mut self.filter_budget),
+            (None, Some(filter)) if !self.filter_budget.evaluate_and_charge(filter, record)? => Ok(Claim::Nobody),
+            (None, _) => Ok(Claim::Own),
+        }
     }
 
     /// Adds matching unread messages to `messages` and returns the offset at which to continue.
@@ -420,7 +460,8 @@ impl<'a> Reader<'a> {
         poll: &Poll,
         messages: &mut Vec<PoppedMessage>,
     ) -> Result<QueueOffset, ReadError> {
-        let matches_tag_code = |code| poll.tags.matches(code);
+        let filters = self.filters;
+        let matches_tag_code = |code| filters.map_or_else(|| poll.tags.matches(code), |it| it.may_match(code));
         let request = ReadRequest {
             topic: &backlog.queue.topic_group.topic,
             queue: backlog.queue.id,
@@ -448,14 +489,17 @@ impl<'a> Reader<'a> {
             // After an offset reset, a message may be both in flight and unread.
             let is_taken = messages.iter().any(|message| message.lease.offset == offset);
             let next_offset = offset + 1;
-            if !is_taken
-                && poll
-                    .sql_filter
-                    .as_ref()
-                    .map_or(Ok(true), |filter| self.filter_budget.evaluate_and_charge(filter, &parsed_record))?
-            {
-                let lease = Lease { offset, physical_offset: parsed_record.physical_offset, ..Lease::default() };
-                self.add_message(PoppedMessage { lease, previous_checkpoint: None, record }, messages);
+            let claim = if is_taken { Claim::Nobody } else { self.claim(poll, &parsed_record)? };
+            match claim {
+                Claim::Own => {
+                    let lease = Lease { offset, physical_offset: parsed_record.physical_offset, ..Lease::default() };
+                    self.add_message(PoppedMessage { lease, previous_checkpoint: None, record }, messages);
+                }
+                Claim::Other => {
+                    self.has_stopped = true;
+                    return Ok(offset);
+                }
+                Claim::Nobody => {}
             }
             if self.filter_budget.is_spent() {
                 return Ok(next_offset.max(request.from + 1).min(read.next));

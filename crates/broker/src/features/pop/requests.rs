@@ -28,6 +28,7 @@ use super::{Context, PopEffect};
 use crate::basics::context::BrokerContext;
 use crate::basics::error::Error;
 use crate::basics::request::{Client, RequestId, ok};
+use crate::tables::filter::selector::{Expression, Selector};
 use crate::tables::offsets::TopicGroup;
 use crate::tables::rate;
 
@@ -89,6 +90,7 @@ impl PopService {
             return Err(Error::QueueIllegal { queue: header.queue_id, topic, queues, client });
         }
         let (tags, sql_filter) = parse_filters(&header, cx)?;
+        let selector = report_filter(kind, &header, &topic_group, client, cx);
         // A negative queue id stands for all queues of the topic.
         let queue = Some(header.queue_id).filter(|queue| queue.0 >= 0);
         let age_millis =
@@ -117,6 +119,7 @@ impl PopService {
             attempt_id: header.attempt_id.filter(|attempt_id| !attempt_id.is_empty()).map(Arc::from),
             tags,
             sql_filter,
+            selector,
             scope: RecordScope::of(command),
             deadline: deadline_with(0),
             credit_deadline: deadline_with(rate::HOLD_MILLIS_MIN),
@@ -258,6 +261,20 @@ fn parse_filters(header: &PopRequest<'_>, cx: &mut Context<'_>) -> Result<(TagFi
     let codes =
         filter::tag_codes(expression).map_err(|error| Error::SubscriptionIllegal { reason: error.to_string() })?;
     Ok((codes.map_or(TagFilter::All, TagFilter::codes), None))
+}
+
+/// Records a poll's filter as that of its consumer, and returns it unless it selects every message. A peek states no
+/// filter, and a notification need not.
+fn report_filter(
+    kind: PollKind,
+    header: &PopRequest<'_>,
+    topic_group: &TopicGroup,
+    client: &Client,
+    cx: &mut Context<'_>,
+) -> Option<Arc<Selector>> {
+    let expression = Expression::new(header.exp_type, header.exp.or((kind == PollKind::Pop).then_some(""))?);
+    let selector = cx.group_filters.on_pop(cx.broker.time.steady, topic_group, client.connection, expression);
+    (expression != Expression::ALL).then_some(selector)
 }
 
 /// Returns the header fields that every pop response carries.

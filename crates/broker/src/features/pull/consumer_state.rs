@@ -5,8 +5,9 @@
 
 use mqcontainer_protocol::ids::QueueOffset;
 
-use super::long_poll::{PendingPulls, Pull};
+use super::long_poll::{PendingPulls, Pull, PullCredit};
 use crate::tables::clients::registry::Consumers;
+use crate::tables::filter::groups::GroupFilters;
 use crate::tables::filter::sql::FilterCache;
 use crate::tables::offsets::ConsumerOffsets;
 use crate::tables::offsets::added_queues::AddedQueues;
@@ -33,11 +34,21 @@ pub(crate) struct ConsumerState {
     pub(crate) pending_pulls: PendingPulls,
     /// The parsed SQL92 expressions of subscriptions.
     pub(crate) filters: FilterCache,
+    /// The filters that the members of each group use.
+    pub(crate) group_filters: GroupFilters,
     /// The credit of the groups that are paused or have a maximum rate.
     pub(crate) throttles: Throttles,
 }
 
 impl ConsumerState {
+    /// Returns the credit of a pull that delivers nothing.
+    pub(crate) fn refund_credit(&mut self, pull: &mut Pull) {
+        if let PullCredit::Taken(messages) = pull.credit {
+            self.throttles.refund(&pull.group, messages);
+            pull.credit = PullCredit::None;
+        }
+    }
+
     /// Removes and returns the offset reset that `pull` has to deliver to its consumer, if there is one. A relayed
     /// consumer gets it once, whichever of its connections it was meant for.
     pub(crate) fn take_reset(&mut self, pull: &Pull, consumers: &Consumers) -> Option<QueueOffset> {

@@ -15,14 +15,16 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
-use mqcontainer_auth::RecordScope;
+use mqcontainer_auth::{RecordScope, Selection};
 use mqcontainer_protocol::filter::TagFilter;
 use mqcontainer_protocol::ids::{Moment, QueueId, QueueOffset};
+use mqcontainer_protocol::record::RecordView;
 use mqcontainer_remoting::ConnectionId;
 
 use crate::basics::request::RequestId;
 use crate::tables::clients::subscriptions::FilterChange;
 use crate::tables::filter::retry::RetryFilter;
+use crate::tables::filter::selector::Selector;
 use crate::tables::filter::sql::SqlSearch;
 use crate::tables::rate::Claimant;
 
@@ -77,6 +79,19 @@ pub struct Pull {
     pub response_policy: PullResponsePolicy,
     /// The pull's share of the credit of a limited group.
     pub credit: PullCredit,
+    pub(crate) sharing: Sharing,
+}
+
+/// How a pull could take or skip a message that only other members of its group subscribe to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Sharing {
+    /// It cannot, because its consumer wants every message, broadcasts or is a tool.
+    None,
+    Filter(Arc<Selector>),
+    /// The consumer's heartbeat has not arrived, so it gets all messages and filters them itself.
+    UnknownFilter,
+    /// It reads the retry topic, which holds the messages of all members.
+    Retries,
 }
 
 impl Pull {
@@ -84,6 +99,14 @@ impl Pull {
     #[must_use]
     pub(crate) fn read_limit(&self) -> usize {
         if let PullCredit::Taken(messages) = self.credit { messages } else { self.messages_max }
+    }
+
+    /// Applies the filter for retry topics and the access scope.
+    pub(crate) fn select(&self, record: &RecordView<'_>) -> Selection {
+        match &self.retry_filter {
+            Some(filter) if !filter.accepts(record) => Selection::Skip,
+            _ => self.scope.select(&self.group, record.topic, record.properties),
+        }
     }
 
     pub(crate) fn claimant(&self) -> Claimant {
@@ -161,13 +184,24 @@ impl PendingPulls {
     /// Returns the pull if it has no deadline or the limit of held pulls is reached. The caller must then respond
     /// immediately.
     pub(crate) fn hold(&mut self, pull: Box<Pull>) -> Result<(), Box<Pull>> {
+        let wakes_on_arrival = true;
+        self.insert(pull, wakes_on_arrival)
+    }
+
+    /// Like `hold`, for a pull that a new message would not help.
+    pub(crate) fn hold_until_deadline(&mut self, pull: Box<Pull>) -> Result<(), Box<Pull>> {
+        let wakes_on_arrival = false;
+        self.insert(pull, wakes_on_arrival)
+    }
+
+    fn insert(&mut self, pull: Box<Pull>, wakes_on_arrival: bool) -> Result<(), Box<Pull>> {
         let Some(deadline) = pull.hold_until else { return Err(pull) };
         if self.held.len() >= HELD_PULLS_MAX {
             return Err(pull);
         }
         if pull.credit == PullCredit::Awaited {
             self.awaiting_credit.insert((Arc::clone(&pull.group), pull.claimant(), pull.request_id));
-        } else {
+        } else if wakes_on_arrival {
             self.by_queue.entry((Arc::clone(&pull.topic), pull.queue)).or_default().extend(tag_index_keys(&pull));
         }
         self.by_connection.insert((pull.connection, pull.request_id));
@@ -348,6 +382,7 @@ mod tests {
             group_sys_flag: 0,
             response_policy: PullResponsePolicy::default(),
             credit: PullCredit::None,
+            sharing: Sharing::None,
         })
     }
 

@@ -9,5 +9,6 @@
 
 pub mod consumer_state;
 pub mod long_poll;
+pub mod sorted_read;
 #[cfg(test)]
 mod tests;

@@ -7,6 +7,8 @@ use mqcontainer_protocol::pop::Source;
 use mqcontainer_protocol::properties::{self, key};
 use mqcontainer_protocol::topic_name;
 
+use crate::tables::filter::retry::DIVERTED;
+
 /// Records in `properties` where a message that `group` sends back came from. `stored_in` is the topic of its record.
 ///
 /// `RETRY_TOPIC` names the topic to which the producer sent the message. If the group has received it from the retry or
@@ -30,6 +32,7 @@ pub(crate) fn set_origin(properties: &mut String, stored_in: &str, group: &str) 
     let holds_copies = topic_name::is_retry(received_from) || topic_name::is_dlq(received_from);
     let origin = earlier_origin.filter(|_| holds_copies).unwrap_or(received_from).to_owned();
     let other_groups_topic = (received_from != origin).then(|| received_from.to_owned());
+    properties::remove(properties, DIVERTED);
     properties::set(properties, key::RETRY_TOPIC, &origin);
     match other_groups_topic {
         Some(topic) => properties::set(properties, key::DLQ_ORIGIN_TOPIC, &topic),

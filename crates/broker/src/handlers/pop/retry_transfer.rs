@@ -31,7 +31,7 @@ use crate::features::pull::long_poll::PendingPulls;
 use crate::features::retry::origin::set_origin;
 use crate::features::send::property_limit;
 use crate::tables::clients::registry::{ConsumerGroup, Consumers};
-use crate::tables::filter::retry::{has_pop_consumers, retry_filter_for};
+use crate::tables::filter::retry::{DIVERTED, has_pop_consumers, retry_filter_for};
 use crate::tables::offsets::TopicGroup;
 
 /// Maximum number of groups that one turn examines.
@@ -172,7 +172,7 @@ fn copy_batch(source: &TopicGroup, records: &[Bytes], cx: &mut Context<'_>) -> O
             continue;
         }
         let (mut copy, mut text) = build_copy(record, cx.broker)?;
-        for name in [key::DELAY_TIME_LEVEL, key::REAL_TOPIC, key::REAL_QUEUE_ID] {
+        for name in [key::DELAY_TIME_LEVEL, key::REAL_TOPIC, key::REAL_QUEUE_ID, DIVERTED] {
             properties::remove(&mut text, name);
         }
         (copy.topic, copy.queue) = match is_to_pop {

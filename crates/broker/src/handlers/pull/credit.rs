@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use mqcontainer_store::{GetStatus, ReadResult};
 
+use super::diversion::read_action;
 use super::{hold_or_respond, not_found_response};
 use crate::basics::context::BrokerContext;
 use crate::features::pull::consumer_state::ConsumerState;
@@ -24,7 +25,7 @@ pub(super) fn start_read(
         pull.credit = PullCredit::None;
     }
     if pull.credit == PullCredit::Exempt || !consumer_state.throttles.is_limited(&pull.group) {
-        return actions.push(Action::Pull { pull });
+        return actions.push(read_action(consumer_state, context, pull));
     }
     let range = context.view.queue_range(&pull.topic, pull.queue);
     if pull.from == range.max {
@@ -48,7 +49,7 @@ pub(super) fn start_read(
     let wanted = pull.messages_max.min(backlog);
     if let Some(messages) = consumer_state.throttles.take(now, &pull.group, pull.claimant(), wanted) {
         pull.credit = PullCredit::Taken(messages);
-        return actions.push(Action::Pull { pull });
+        return actions.push(read_action(consumer_state, context, pull));
     }
     pull.credit = PullCredit::Awaited;
     pull.hold_until = hold_until;

@@ -7,12 +7,13 @@
 //! ```
 //! A pull with an SQL92 filter keeps reading past messages that do not match (`broker/tables/filter/sql.rs`). The
 //! validation rules and their order follow Java's `PullMessageProcessor`. Each read of a limited group needs credit
-//! (`credit.rs`).
+//! (`credit.rs`). A pull never skips a message that another member of its group subscribes to (`diversion.rs`).
 //!
 //! A read is cold if its messages are too old to be in memory, and hot otherwise. The parameter `ha` is the broker's
 //! replication state, and `to` identifies the request to respond to.
 
 pub(crate) mod credit;
+pub(crate) mod diversion;
 
 use std::sync::Arc;
 
@@ -28,6 +29,7 @@ use mqcontainer_protocol::headers::pull::{PullRequest, PullResponse};
 use mqcontainer_protocol::ids::{BrokerId, Millis, Moment, QueueOffset};
 use mqcontainer_protocol::sql92::Filter;
 use mqcontainer_protocol::sys_flag::{self, perm};
+use mqcontainer_protocol::topic_name::RETRY_PREFIX;
 use mqcontainer_store::{GetStatus, ReadResult};
 
 use crate::basics::context::BrokerContext;
@@ -35,16 +37,19 @@ use crate::basics::error::Error;
 use crate::basics::request::{Client, RequestId};
 use crate::features::ha::HaState;
 use crate::features::pull::consumer_state::ConsumerState;
-use crate::features::pull::long_poll::{Pull, PullCredit, PullResponsePolicy, SlavePullPolicy};
+use crate::features::pull::long_poll::{Pull, PullCredit, PullResponsePolicy, Sharing, SlavePullPolicy};
 use crate::messages::action::Action;
 use crate::tables::clients::Clients;
 use crate::tables::clients::subscriptions::PullSubscription;
+use crate::tables::filter::groups::expression_of;
 use crate::tables::filter::retry;
+use crate::tables::filter::selector::Expression;
 use crate::tables::filter::sql::{self, SqlSearch};
 use crate::tables::metadata::Metadata;
 use crate::tables::metrics::stats::Stats;
 use crate::tables::offsets::TopicGroup;
 use credit::start_read;
+use diversion::read_action;
 
 /// Maximum number of messages per pull, regardless of the requested count.
 const MESSAGES_MAX: i32 = 1024;
@@ -79,6 +84,13 @@ pub(crate) struct PullHandler<'a> {
     pub context: &'a BrokerContext,
 }
 
+/// What a pull selects.
+struct Subscription {
+    tags: TagFilter,
+    sql: Option<Arc<Filter>>,
+    sharing: Sharing,
+}
+
 impl PullHandler<'_> {
     /// Validates a pull and schedules the read of its queue.
     pub(crate) fn handle_pull(
@@ -102,7 +114,8 @@ impl PullHandler<'_> {
             let (topic, client) = (topic.to_string(), client.remote.to_string());
             return Err(Error::QueueIllegal { queue: header.queue_id, topic, queues: config.read_queue_nums, client });
         }
-        let (tags, filter) = self.resolve_subscription(client, &header, &group, &settings)?;
+        let Subscription { tags, sql, sharing } = self.resolve_subscription(client, &header, &group, &settings)?;
+        let sharing = self.final_sharing(sharing, &header, command);
         let hold_until = hold_until(self.context, &header);
         let search_deadline =
             hold_until.unwrap_or_else(|| self.context.time.steady.plus(sql::SHORT_POLL_SEARCH_MILLIS));
@@ -122,12 +135,13 @@ impl PullHandler<'_> {
             from: header.queue_offset,
             messages_max: usize::try_from(header.max_msg_nums.clamp(1, MESSAGES_MAX)).unwrap_or(1),
             tags,
-            sql_search: filter.map(|filter| SqlSearch::new(filter, search_deadline)),
+            sql_search: sql.map(|filter| SqlSearch::new(filter, search_deadline)),
             hold_until,
             topic_sys_flag: config.topic_sys_flag,
             group_sys_flag: settings.group_sys_flag,
             response_policy: response_policy_for(self.ha, self.context, &settings),
             credit: if is_exempt { PullCredit::Exempt } else { PullCredit::None },
+            sharing,
         });
         if let Some(offset) = self.correct_after_promotion(&pull, command) {
             actions.push(Action::Reply { to, response: offset_reset_response(self.context, &pull, offset) });
@@ -149,25 +163,50 @@ impl PullHandler<'_> {
         if is_limited {
             start_read(self.consumer_state, self.context, pull, actions);
         } else {
-            actions.push(Action::Pull { pull });
+            actions.push(read_action(self.consumer_state, self.context, pull));
         }
         Ok(())
     }
 
     /// Returns where the consumer must continue, if its offset may be one of the site that this broker has replaced.
     fn correct_after_promotion(&mut self, pull: &Pull, command: &Command) -> Option<QueueOffset> {
-        let ConsumerState { promoted, offsets, .. } = &mut *self.consumer_state;
-        if !promoted.is_active(self.context.time.wall)
+        if !self.consumer_state.promoted.is_active(self.context.time.wall)
             || self.context.is_slave()
             || command.ext.get(INSPECTION_FIELD).is_some()
         {
             return None;
         }
+        let is_broadcasting = self.is_broadcasting(&pull.group);
+        let ConsumerState { promoted, offsets, .. } = &mut *self.consumer_state;
         let pair = TopicGroup { topic: Arc::clone(&pull.topic), group: Arc::clone(&pull.group) };
-        if self.clients.consumers.get(&pull.group).is_some_and(|it| it.message_model == MessageModel::Broadcasting) {
+        if is_broadcasting {
             return promoted.on_broadcast_pull((pair, pull.queue), pull.connection, pull.from);
         }
         promoted.on_pull(offsets, &(pair, pull.queue), pull.connection, pull.from)
+    }
+
+    /// Adjusts the sharing of a subscription for the retry topic, and for readers that do not move their group.
+    fn final_sharing(&self, sharing: Sharing, header: &PullRequest<'_>, command: &Command) -> Sharing {
+        let reads_retries = header.topic.strip_prefix(RETRY_PREFIX) == Some(header.consumer_group);
+        match sharing {
+            Sharing::None if !reads_retries => Sharing::None,
+            _ if command.ext.get(INSPECTION_FIELD).is_some() || self.is_broadcasting(header.consumer_group) => {
+                Sharing::None
+            }
+            Sharing::None | Sharing::UnknownFilter if reads_retries => Sharing::Retries,
+            sharing => sharing,
+        }
+    }
+
+    fn sharing_of(&self, header: &PullRequest<'_>, expression: Expression<'_>) -> Sharing {
+        if expression == Expression::ALL {
+            return Sharing::None;
+        }
+        Sharing::Filter(self.consumer_state.group_filters.selector(header.consumer_group, header.topic, expression))
+    }
+
+    fn is_broadcasting(&self, group: &str) -> bool {
+        self.clients.consumers.get(group).is_some_and(|it| it.message_model == MessageModel::Broadcasting)
     }
 
     /// Returns the tag filter or SQL92 filter of a pull, taken from its header or from its consumer's heartbeat.
@@ -177,7 +216,7 @@ impl PullHandler<'_> {
         header: &PullRequest<'_>,
         group: &str,
         settings: &SubscriptionGroupConfig,
-    ) -> Result<(TagFilter, Option<Arc<Filter>>), Error> {
+    ) -> Result<Subscription, Error> {
         if self.metadata.groups.is_reading_forbidden(&settings.group_name, header.topic) {
             return Err(Error::GroupForbiddenForTopic { group: group.to_owned(), topic: header.topic.to_owned() });
         }
@@ -185,14 +224,15 @@ impl PullHandler<'_> {
         let expression_type = header.expression_type.unwrap_or_default();
         if header.sys_flag & sys_flag::pull::SUBSCRIPTION != 0 {
             let expression = header.subscription.unwrap_or_default();
+            let sharing = self.sharing_of(header, Expression::new(header.expression_type, expression));
             if let Some(filter) =
                 self.consumer_state.filters.get_or_parse_filter(is_sql_enabled, expression_type, expression)?
             {
-                return Ok((TagFilter::All, Some(filter)));
+                return Ok(Subscription { tags: TagFilter::All, sql: Some(filter), sharing });
             }
             let codes = filter::tag_codes(expression)
                 .map_err(|error| Error::SubscriptionIllegal { reason: error.to_string() })?;
-            return Ok((codes.map_or(TagFilter::All, TagFilter::codes), None));
+            return Ok(Subscription { tags: codes.map_or(TagFilter::All, TagFilter::codes), sql: None, sharing });
         }
         let consumer_group = self.clients.consumers.get(group);
         let consumer_group = consumer_group.ok_or_else(|| Error::NoConsumerRegistered { group: group.to_owned() })?;
@@ -212,12 +252,14 @@ impl PullHandler<'_> {
                     });
                 // Clients filter by tag again but do not evaluate SQL92, so an SQL92 pull is never served unfiltered.
                 let is_sql = is_sql_enabled && !filter::is_tag_type(Some(expression_type));
-                if within_grace_period || is_sql || may_be_sql {
+                // The client would also drop the messages of other members.
+                let is_disputed = self.consumer_state.group_filters.is_disputed(header.consumer_group);
+                if within_grace_period || is_sql || may_be_sql || is_disputed {
                     return Err(Error::SubscriptionNotLatest { group: group(), topic: topic() });
                 }
                 // This call only rejects an expression type that is unknown or disabled.
                 self.consumer_state.filters.get_or_parse_filter(is_sql_enabled, expression_type, "")?;
-                return Ok((TagFilter::All, None));
+                return Ok(Subscription { tags: TagFilter::All, sql: None, sharing: Sharing::UnknownFilter });
             }
         };
         let filter = self.consumer_state.filters.get_or_parse_filter(
@@ -225,11 +267,12 @@ impl PullHandler<'_> {
             &subscription.expression_type,
             &subscription.sub_string,
         );
-        let filter = filter.map_err(|error| match error {
+        let sql = filter.map_err(|error| match error {
             Error::SubscriptionIllegal { reason } => Error::RegisteredFilterIllegal { reason },
             error => error,
         })?;
-        Ok(if filter.is_some() { (TagFilter::All, filter) } else { (tag_filter_of(subscription), None) })
+        let tags = if sql.is_some() { TagFilter::All } else { tag_filter_of(subscription) };
+        Ok(Subscription { tags, sql, sharing: self.sharing_of(header, expression_of(subscription)) })
     }
 }
 
@@ -330,10 +373,7 @@ pub(crate) fn on_empty_pull(
     read: &ReadResult,
     actions: &mut Vec<Action>,
 ) {
-    if let PullCredit::Taken(messages) = pull.credit {
-        consumer_state.throttles.refund(&pull.group, messages);
-        pull.credit = PullCredit::None;
-    }
+    consumer_state.refund_credit(&mut pull);
     // This broker may have lost leadership since the pull arrived, so its queues may now end before the consumer's
     // offset.
     pull.response_policy.may_have_incomplete_queues |= ha.may_have_incomplete_queues(context);
@@ -566,6 +606,7 @@ mod tests {
                 may_have_incomplete_queues,
             },
             credit: PullCredit::None,
+            sharing: Sharing::None,
         }
     }
 

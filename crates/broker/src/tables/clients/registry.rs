@@ -214,6 +214,8 @@ pub(crate) struct Consumers {
     subscription_bytes: usize,
     /// The changes of the current turn.
     filter_changes: Vec<FilterChange>,
+    /// The members that have sent a heartbeat or have left, until the table of filters has followed.
+    changed_members: Vec<(Arc<str>, ConnectionId)>,
     memberships: Memberships,
 }
 
@@ -241,6 +243,7 @@ impl Consumers {
         if !self.groups.contains_key(group) && self.groups.len() >= GROUPS_MAX {
             return false;
         }
+        self.changed_members.push((Arc::clone(group), connection));
         let offline = self.offline.remove(group);
         let data = heartbeat.data;
         let consumer_group = self.groups.entry(Arc::clone(group)).or_insert_with(|| ConsumerGroup {
@@ -305,10 +308,15 @@ impl Consumers {
         std::mem::take(&mut self.filter_changes)
     }
 
+    pub(crate) fn take_changed_members(&mut self) -> Vec<(Arc<str>, ConnectionId)> {
+        std::mem::take(&mut self.changed_members)
+    }
+
     /// Removes a connection from one consumer group. Returns the group's name if the connection was a member.
     pub(crate) fn unregister(&mut self, name: &str, connection: ConnectionId) -> Option<Arc<str>> {
         let group = self.groups.get_mut(name)?;
         let member = group.members.remove(&connection)?;
+        self.changed_members.push((name.into(), connection));
         group.client_ids.remove(&member.client_id);
         let departed = group.consumption.remove(&connection).unwrap_or_default().subscriptions;
         self.subscription_bytes -= departed.bytes;

@@ -43,7 +43,9 @@ impl FilterBudget {
     pub(crate) fn evaluate_and_charge(&mut self, filter: &Filter, record: &RecordView<'_>) -> Result<bool, ReadError> {
         let properties = record.properties_text();
         let evaluation = filter.prepare(&properties);
-        if evaluation.cost() > READ_COST_MAX && self.read_mode == ReadMode::CacheOnly {
+        // One message may meet the filters of many members.
+        let is_too_costly = evaluation.cost() > READ_COST_MAX || self.cost_spent > 2 * READ_COST_MAX;
+        if is_too_costly && self.read_mode == ReadMode::CacheOnly {
             return Err(ReadError::WouldBlock);
         }
         self.cost_spent = self

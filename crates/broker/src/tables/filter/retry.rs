@@ -28,6 +28,14 @@ use crate::tables::offsets::{ConsumerOffsets, TopicGroup};
 const ATTRIBUTE_PREFIX: &str = "discarded:";
 const ANY: &str = "*";
 
+/// The property of a record in a retry topic that no consumer has received yet. It was copied there, because the owner
+/// of its queue does not subscribe to it (`handlers/pull/diversion.rs`).
+pub(crate) const DIVERTED: &str = "DIVERTED";
+
+pub(crate) fn is_diverted(record: &RecordView<'_>) -> bool {
+    record.property(DIVERTED).is_some()
+}
+
 /// The owner of a subset of the retries in a retry topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RetryOwner {

@@ -3,6 +3,8 @@
 //!
 //! Each message has a property `shop`, and the filters compare it with `SHOP_COUNT` different values.
 
+mod rollouts;
+
 use mqcontainer_protocol::codes::request::{NOTIFICATION, POP_MESSAGE, PULL_MESSAGE, SEND_MESSAGE_V2};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::ids::PhysicalOffset;

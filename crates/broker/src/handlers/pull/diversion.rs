@@ -1,0 +1,194 @@
+//! Pulls that meet a *foreign* message: one that only other members of the group subscribe to
+//! (`tables/filter/groups.rs`).
+//!
+//! One member owns the queue, so the others cannot take the message from there.
+//!
+//! | The queue | A foreign message |
+//! |---|---|
+//! | Of concurrent push consumers | Is *diverted*: copied to `%RETRY%group`. The response waits until the copy is durable. |
+//! | Of ordered consumers, or of consumers that read no retries | Stops the pull, until a subscriber owns the queue |
+//! | Of the retry topic, or on a broker that cannot store a copy | Does the same |
+//!
+//! A message is therefore copied only once. A copy is skipped once no filter of the group selects it, as after a
+//! rollout that has removed its tag.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mqcontainer_protocol::body::heartbeat::ConsumeType;
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_protocol::properties::{self, key};
+use mqcontainer_protocol::sys_flag::perm;
+use mqcontainer_protocol::topic_name;
+use mqcontainer_store::{Append, Appended, GetStatus, NewMessage, ReadResult};
+
+use super::{PullHandler, PullOutcome, not_found_response, pull_response};
+use crate::basics::context::BrokerContext;
+use crate::basics::durability::Durability;
+use crate::basics::error::Error;
+use crate::features::pop::revive::build_copy;
+use crate::features::pull::consumer_state::ConsumerState;
+use crate::features::pull::long_poll::{Pull, Sharing};
+use crate::features::pull::sorted_read::{Diversion, PullFilters, SortedBatch, SortedPull, SortedRead};
+use crate::features::responses::{GatedResponse, ResponseGate};
+use crate::features::retry::origin::set_origin;
+use crate::features::send::property_limit;
+use crate::messages::action::{Action, AfterAppend};
+use crate::tables::filter::groups::RECHECK_MILLIS;
+use crate::tables::filter::retry::DIVERTED;
+
+/// How long a new master may not know that a group is ordered. Clients renew their queue locks every 20 s, and stop
+/// consuming after 30 s without one.
+const LOCKS_UNKNOWN_MILLIS: i64 = 30_000;
+
+/// Returns the action that reads a pull. The group's filters may have changed while the pull was held.
+pub(super) fn read_action(consumer_state: &mut ConsumerState, context: &BrokerContext, mut pull: Box<Pull>) -> Action {
+    let groups = &consumer_state.group_filters;
+    let filters = match &pull.sharing {
+        Sharing::Filter(own) => groups.for_read(&pull.group, &pull.topic, own, Some(pull.connection)),
+        Sharing::Retries if groups.is_disputed(&pull.group) => return read_retries(consumer_state, pull),
+        Sharing::UnknownFilter if groups.is_disputed(&pull.group) => {
+            consumer_state.refund_credit(&mut pull);
+            return Action::Reply { to: pull.request_id, response: not_found_response(context, &pull) };
+        }
+        Sharing::Retries | Sharing::UnknownFilter | Sharing::None => None,
+    };
+    match filters {
+        Some(filters) => Action::Scan(Arc::new(SortedRead { pull, filters: PullFilters::Topic(filters) })),
+        None => Action::Pull { pull },
+    }
+}
+
+/// Returns the action that reads the group's retry topic with the filters of the original topics.
+pub(crate) fn read_retries(consumer_state: &ConsumerState, pull: Box<Pull>) -> Action {
+    let filters = PullFilters::Retries(consumer_state.group_filters.for_retries(&pull.group, pull.connection));
+    Action::Scan(Arc::new(SortedRead { pull, filters }))
+}
+
+/// A pull that continues like any other, with the consumer's own messages in `batch`.
+pub(crate) struct SettledPull {
+    pub(crate) pull: Box<Pull>,
+    pub(crate) batch: SortedBatch,
+    /// What the response must wait for.
+    pub(crate) gate: ResponseGate,
+}
+
+impl SettledPull {
+    pub(crate) fn response(&self) -> GatedResponse {
+        let response = pull_response(&self.pull, &self.batch.own_result(), self.batch.own_records());
+        GatedResponse { response, gate: self.gate }
+    }
+}
+
+impl PullHandler<'_> {
+    /// Diverts the foreign messages of a read or stops at them. Returns `None` if the pull waits or has failed.
+    pub(crate) fn on_sorted(&mut self, sorted: SortedPull, actions: &mut Vec<Action>) -> Option<SettledPull> {
+        let SortedPull { mut pull, batch } = sorted;
+        let batch = match batch {
+            Ok(batch) => batch,
+            Err(reason) => {
+                self.consumer_state.refund_credit(&mut pull);
+                actions.push(Action::Reply { to: pull.request_id, response: Error::Read { reason }.to_response() });
+                return None;
+            }
+        };
+        if !batch.foreign.is_empty()
+            && let Some(retry_topic) = self.diversion_topic(&pull)
+            && let Some(durability) = self.attainable_durability()
+            && let Some(messages) =
+                batch.foreign.iter().map(|it| copy_for(&pull, &it.record, &retry_topic, self.context)).collect()
+        {
+            let then = AfterAppend::Diversion(Box::new(Diversion { pull, batch, durability }));
+            actions.push(Action::Append { messages: Append { messages }, then });
+            return None;
+        }
+        self.stop_at_foreign(pull, batch, actions)
+    }
+
+    /// Continues a pull after the append of its copies. If that has failed, as on a full disk, the pull stops instead.
+    pub(crate) fn on_diverted(
+        &mut self,
+        Diversion { pull, batch, durability }: Diversion,
+        result: Result<Appended, Error>,
+        actions: &mut Vec<Action>,
+    ) -> Option<SettledPull> {
+        match result {
+            Ok(Appended { end, .. }) => {
+                Some(SettledPull { pull, batch, gate: ResponseGate::Stored { durability, end } })
+            }
+            Err(error) => {
+                tracing::debug!(broker = %self.context.label, group = %pull.group, %error, "cannot divert messages to the retry topic");
+                self.stop_at_foreign(pull, batch, actions)
+            }
+        }
+    }
+
+    /// Returns the retry topic if the group may receive the messages of this pull from there.
+    fn diversion_topic(&self, pull: &Pull) -> Option<Arc<str>> {
+        let (context, now) = (self.context, self.context.time.steady);
+        let (retry_topic, config) = self.metadata.topics.get(&topic_name::retry_topic(&pull.group))?;
+        let (_, settings) = self.metadata.groups.get(&pull.group)?;
+        let awaited_since = self.consumer_state.group_filters.awaits_members_since(&pull.group);
+        let may_be_ordered = settings.consume_message_orderly
+            || self.clients.locks.has_active_lock(now, &pull.group)
+            || awaited_since.is_some_and(|since| now.since(since) < LOCKS_UNKNOWN_MILLIS);
+        let all_read_retries = self.clients.consumers.get(&pull.group)?.consumption.values().all(|member| {
+            member.consume_type != ConsumeType::ConsumePop && member.subscriptions.by_topic.contains_key(&**retry_topic)
+        });
+        // The copy of such a message could not name the topic to which the group subscribes.
+        let holds_copies =
+            topic_name::is_retry(&pull.topic) || topic_name::is_dlq(&pull.topic) || topic_name::is_lmq(&pull.topic);
+        let can_store = !context.is_slave()
+            && self.ha.may_deliver_delayed(context)
+            && perm::is_writable(i32::from(context.config.requests.permission))
+            && perm::is_writable(config.perm)
+            && perm::is_readable(config.perm)
+            && config.read_queue_nums > 0
+            && !self.metadata.is_being_deleted(context, retry_topic);
+        (all_read_retries && can_store && !may_be_ordered && !holds_copies).then(|| Arc::clone(retry_topic))
+    }
+
+    /// Returns the durability of a send, unless its slaves are offline. Each pull would then add copies and time out.
+    fn attainable_durability(&self) -> Option<Durability> {
+        let wait_store_ok = true;
+        let durability = self.ha.required_durability(self.context, wait_store_ok).ok()?;
+        (self.ha.replicated_offset(durability.replicas).0 > 0).then_some(durability)
+    }
+
+    fn stop_at_foreign(
+        &mut self,
+        mut pull: Box<Pull>,
+        mut batch: SortedBatch,
+        actions: &mut Vec<Action>,
+    ) -> Option<SettledPull> {
+        batch.stop_before_foreign();
+        if batch.foreign.is_empty() || batch.read.next > pull.from {
+            return Some(SettledPull { pull, batch, gate: ResponseGate::Immediate });
+        }
+        self.consumer_state.refund_credit(&mut pull);
+        let read = ReadResult { status: GetStatus::OffsetFoundNull, is_cold: false, ..batch.read };
+        // A slave sends the consumer to its master instead, which may divert the message.
+        let may_hold = PullOutcome::from_read(&pull, &read).code == response::PULL_NOT_FOUND;
+        let recheck_at = self.context.time.steady.plus(RECHECK_MILLIS);
+        pull.hold_until = pull.hold_until.filter(|_| may_hold).map(|until| until.min(recheck_at));
+        actions.push(Action::MarkSuspended { to: pull.request_id });
+        if let Err(pull) = self.consumer_state.pending_pulls.hold_until_deadline(pull) {
+            actions.push(Action::Reply { to: pull.request_id, response: pull_response(&pull, &read, Bytes::new()) });
+        }
+        None
+    }
+}
+
+/// Builds the copy of a foreign message, with the same number of attempts. Returns `None` if its properties leave no
+/// room for the original topic.
+fn copy_for(pull: &Pull, record: &Bytes, retry_topic: &Arc<str>, context: &BrokerContext) -> Option<NewMessage> {
+    let (copy, mut text) = build_copy(record, context)?;
+    set_origin(&mut text, &pull.topic, &pull.group);
+    properties::remove(&mut text, key::ORIGIN_GROUP);
+    properties::set(&mut text, key::ORIGIN_QUEUE_ID, &pull.queue.to_string());
+    properties::set(&mut text, DIVERTED, "true");
+    let mut copy = NewMessage { topic: Arc::clone(retry_topic), queue: QueueId(0), properties: text.into(), ..copy };
+    let fits = property_limit::shrink_to_limit(&mut copy);
+    (fits && properties::get_stored(&copy.properties, key::RETRY_TOPIC) == Some(&*pull.topic)).then_some(copy)
+}
