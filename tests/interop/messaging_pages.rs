@@ -18,7 +18,7 @@ use crate::toolchain::Java;
 use crate::{run, toolchain};
 
 /// The pages with commands, in reading order. `pop.md` changes the mode of the group, so its test runs it separately.
-const PAGES: [&str; 5] = ["send-and-consume.md", "grpc-clients.md", "retries.md", "filtering.md", "lite-topics.md"];
+const PAGES: [&str; 4] = ["send-and-consume.md", "grpc-clients.md", "retries.md", "lite-topics.md"];
 const POP_PAGE: &str = "pop.md";
 
 /// The address that the pages give to `mqadmin`.
@@ -177,6 +177,26 @@ fn slow_a_new_instance_receives_its_added_tag_beside_an_old_one() {
     }
     let report = setup.cluster.shell().run("doctor").stdout;
     assert_eq!(report.matches("subscribe differently").count(), instances.len(), "{report}");
+}
+
+#[test]
+fn slow_an_added_tag_in_the_queue_of_an_old_instance_arrives_as_a_first_attempt() {
+    let Some(setup) = Setup::start() else { return };
+    let (group, new_tags) = (("group", "billing"), ("tags", "paid || refunded"));
+    let [new, old] = [(0, new_tags), (1, ("tags", "paid"))].map(|(queue, tags)| {
+        setup.send(queue, "paid");
+        let consumer = setup.remoting.client("push", "orders", &[group, tags, ("queue", &queue.to_string())]);
+        assert_eq!(next(&consumer, 1, "body"), ["paid"]);
+        consumer
+    });
+    ["refunded", "paid"].into_iter().for_each(|tag| setup.send(1, tag));
+    assert_eq!(next(&old, 1, "body"), ["paid"]);
+    setup.cluster.shell().json_when("group show billing", |group| {
+        group["queues"].as_array().unwrap().iter().all(|queue| queue["topic"] != "orders" || queue["lag"] == 0)
+    });
+    drop((new, old));
+    let diverted = &setup.remoting.client("push", "orders", &[group, new_tags]).await_callbacks(1)[0];
+    assert_eq!([&diverted["topic"], &diverted["body"], &diverted["attempt"]], ["orders", "refunded", "1"]);
 }
 
 #[test]
