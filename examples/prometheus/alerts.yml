@@ -86,7 +86,7 @@ groups:
           severity: warning
           host_name: *host_name
         annotations:
-          summary: "{{ $labels.node_id }} on {{ $labels.instance }} uses {{ $value | humanize1024 }}B, more than its share of a disk that is filling up, so it will be the first to delete unexpired messages"
+          summary: "{{ $labels.node_id }} on {{ $labels.instance }} uses {{ $value | humanize1024 }}B, more than its share of a disk that is filling up, so it will be the first to delete unexpired messages or refuse sends"
 
       - alert: DiskFilling
         expr: >-
@@ -99,7 +99,21 @@ groups:
         annotations:
           summary: >-
             {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
-            has a disk above diskMaxUsedSpaceRatio; add space before its brokers delete unexpired messages
+            has a disk above diskMaxUsedSpaceRatio; add space before its brokers delete unexpired messages or refuse sends
+
+      - alert: UnreadMessagesHoldSpace
+        expr: max by (job, namespace, service, cluster, node_id, topic, consumer_group) (mqcontainer_store_held_bytes)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            {{ $labels.node_id }} keeps {{ $value | humanize1024 }}B for unread messages in {{ $labels.topic }}, and refuses sends once its space is used up.
+            {{ if $labels.consumer_group -}}
+            Let the group {{ $labels.consumer_group }} catch up, or skip them with mqcontainer group reset '{{ $labels.consumer_group }}' --topic '{{ $labels.topic }}' --to last
+            {{- else -}}
+            No group has read them; remove them with mqcontainer topic purge '{{ $labels.topic }}' --before DURATION
+            {{- end }}
 
       - alert: StoreAtMaxSize
         expr: count by (job, namespace, service, cluster, node_id) (mqcontainer_store_used_bytes >= mqcontainer_store_max_bytes)

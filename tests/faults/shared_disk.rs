@@ -1,6 +1,6 @@
 //! Brokers that share a small real file system, and the maximum size of a store in every HA mode.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mqcontainer::protocol::codes::request;
@@ -253,12 +253,58 @@ fn an_archive_leaves_the_rest_of_a_shared_archive_disk_to_its_neighbor() -> Test
     })
 }
 
+/// Returns the stores of all replicas of a broker.
+fn stores_of(site: &Site, name: &str) -> impl Iterator<Item = PathBuf> {
+    let stores = (0..3).flat_map(|node| std::fs::read_dir(site.disk(node)).unwrap()).flatten();
+    stores.filter(move |store| store.file_name().to_string_lossy().starts_with(name)).map(|store| store.path())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_replicas_keep_unread_messages_until_the_advised_command_skips_them() -> TestResult<()> {
+    const ADVICE: &str = "group reset billing --topic t --to last";
+    let mut site = Site::new()?;
+    site.cluster.remove("defaults.cleanFileForciblyEnable");
+    site.add_settings(&(LARGE.settings() + "limits.max_store_size = \"3MiB\"\n"), "");
+    site.start();
+    for line in ["topic create t --queues 1", "group create billing", "group reset billing --topic t --to first --yes"]
+    {
+        site.change(line);
+    }
+    let (client, body) = (site.client(), "x".repeat(LARGE.body_bytes));
+    let send = async |name: &str| -> TestResult<QueueOffset> {
+        let master = writable_master(&client, &site.namesrvs[0], name).await.ok_or("no master")?;
+        client.send(&master, "t", &body).await
+    };
+    let has_first_file = |store: PathBuf| store.join("commitlog/00000000000000000000").exists();
+    for name in BROKER_NAMES {
+        until("the size stops sends", || async {
+            loop {
+                if let Err(error) = send(name).await {
+                    return error.to_string().contains("limits.max_store_size");
+                }
+            }
+        })
+        .await;
+    }
+    let status = site.shell("status").stdout;
+    assert_eq!(status.matches("the group billing has unread messages in t").count(), BROKER_NAMES.len(), "{status}");
+    assert!(status.contains(ADVICE), "{status}");
+    assert!(BROKER_NAMES.iter().flat_map(|name| stores_of(&site, name)).all(has_first_file));
+
+    site.change(&format!("{ADVICE} --yes"));
+    for name in BROKER_NAMES {
+        until("all replicas have made space", || async { !stores_of(&site, name).any(has_first_file) }).await;
+        until("sends resume", || async { send(name).await.is_ok() }).await;
+    }
+    site.await_health();
+    Ok(())
+}
+
 /// The masters get a larger size than their replicas while they run, so the replicas must delete on their own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_replicas_keep_to_their_size_and_stay_in_sync_in_every_ha_mode() -> TestResult<()> {
     let mut site = Site::new()?;
-    site.cluster.remove("defaults.cleanFileForciblyEnable");
-    site.add_settings(&(LARGE.settings() + "limits.max_store_size = \"3MiB\"\n"), "");
+    site.add_settings(&(LARGE.settings() + "limits.max_store_size = \"3MiB\"\ncleanFileForciblyEnable = true\n"), "");
     site.start();
     site.change("topic create t --queues 1");
     let client = site.client();
@@ -277,9 +323,7 @@ async fn slow_replicas_keep_to_their_size_and_stay_in_sync_in_every_ha_mode() ->
             .await;
         }
         until(&format!("the replicas of {name} have their sizes"), || async {
-            let stores = (0..3).flat_map(|node| std::fs::read_dir(site.disk(node)).unwrap()).flatten();
-            let own = stores.filter(|store| store.file_name().to_string_lossy().starts_with(name));
-            let mut file_counts: Vec<usize> = own.map(|store| log_files(&store.path()).len()).collect();
+            let mut file_counts: Vec<usize> = stores_of(&site, name).map(|store| log_files(&store).len()).collect();
             file_counts.sort_unstable();
             let largest = file_counts.pop().unwrap();
             (5..=7).contains(&largest) && file_counts.iter().all(|count| (2..=4).contains(count))

@@ -183,6 +183,30 @@ tests:
         eval_time: 85m
         exp_samples: []
 
+  - name: one alert for all replicas names the group that holds the space and the command that frees it
+    interval: 1m
+    input_series:
+      - { series: 'mqcontainer_store_held_bytes{node_id="a",broker_id="0",topic="orders",consumer_group="billing"}', values: 2048x10 stale }
+      - { series: 'mqcontainer_store_held_bytes{node_id="a",broker_id="1",topic="orders",consumer_group="billing"}', values: 1024x10 stale }
+      - { series: 'mqcontainer_store_held_bytes{node_id="b",broker_id="0",topic="logs"}', values: 1024x10 stale }
+    alert_rule_test:
+      - alertname: UnreadMessagesHoldSpace
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: critical, node_id: a, topic: orders, consumer_group: billing }
+            exp_annotations:
+              summary: >-
+                a keeps 2kiB for unread messages in orders, and refuses sends once its space is used up.
+                Let the group billing catch up, or skip them with mqcontainer group reset 'billing' --topic 'orders' --to last
+          - exp_labels: { severity: critical, node_id: b, topic: logs }
+            exp_annotations:
+              summary: >-
+                b keeps 1kiB for unread messages in logs, and refuses sends once its space is used up.
+                No group has read them; remove them with mqcontainer topic purge 'logs' --before DURATION
+      - alertname: UnreadMessagesHoldSpace
+        eval_time: 15m
+        exp_alerts: []
+
   - name: the alerts of damage and losses fire until the findings are cleared
     interval: 1m
     input_series:

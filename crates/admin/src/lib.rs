@@ -111,7 +111,8 @@ pub use {
     groups::is_system as is_system_group,
     health::{
         Activity, ArchiveCondition, ArchiveFault, Availability, ClientImpact, Finding, FindingKind, HostHealth,
-        HostState, HostedReplica, Subject, describe_capacity, describe_drift, describe_lack, describe_store_findings,
+        HostState, HostedReplica, Subject, describe_capacity, describe_drift, describe_lack, describe_space_holder,
+        describe_store_findings,
     },
     inventory::Inventory,
     java_4::Java5Feature,

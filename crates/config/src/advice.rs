@@ -114,6 +114,7 @@ commands! {
     Cluster create_topic(topic) = "topic create {topic}";
     Cluster set_topic_type(topic, kind) = "topic update {topic} --type {kind}";
     Cluster set_retention(topic) = "topic update {topic} --retention DURATION";
+    Cluster purge_older(topic) = "topic purge {topic} --before DURATION";
     Cluster read(topic) = "read {topic}";
     Cluster trace(topic, id) = "trace {topic} --id {id}";
 
@@ -122,6 +123,7 @@ commands! {
     Cluster resume_group(group) = "group resume {group}";
     Cluster rewind_group(time) = "group reset GROUP --rewind-only --to {time}";
     Cluster skip_topic(group, topic) = "group reset {group} --topic {topic} --to last";
+    Cluster forget_topic(group, topic) = "group forget-topic {group} {topic}";
     Cluster list_dead_letters() = "dlq list";
     Cluster show_dead_letters(group) = "dlq show {group}";
     Cluster resend_dead_letters(group) = "dlq resend {group}";

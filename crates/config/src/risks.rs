@@ -116,6 +116,7 @@ pub(super) fn risk_of(key: &str, from: Option<&Value>, to: Option<&Value>) -> Op
         (When::GainsBit, Some(Value::Int(from)), Some(Value::Int(to))) => to & !from != 0,
         (When::Leaves(word), Some(Value::Text(from)), _) => from.as_str() == *word,
         (When::SwitchedOn, _, Some(Value::Bool(to))) => *to,
+        (When::SwitchedOn, Some(Value::Bool(from)), None) => !from,
         (When::SwitchedOff, _, Some(Value::Bool(to))) => !to,
         (When::GainsEntry, Some(Value::List(from, _)), Some(Value::List(to, _))) => has_more(to, from),
         (When::LosesEntry, Some(Value::List(from, _)), Some(Value::List(to, _))) => has_more(from, to),

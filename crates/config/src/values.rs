@@ -111,6 +111,10 @@ impl Values {
         }
     }
 
+    pub(crate) fn optional_bool(&self, key: &str) -> Option<bool> {
+        self.entries.contains_key(key).then(|| self.bool(key))
+    }
+
     /// Returns a number, size or time in the unit of its key. The key's bounds must fit in `T`.
     pub fn number<T: TryFrom<i64>>(&self, key: &str) -> T {
         match self.value(key) {

@@ -293,6 +293,9 @@ families! {
          refuse sends first.";
     STORE_MAX = "mqcontainer_store_max_bytes" Gauge Broker []
         "The broker's limits.max_store_size, if it is set.";
+    STORE_HELD = "mqcontainer_store_held_bytes" Gauge Broker ["topic", "consumer_group"]
+        "Size of the commit log from its oldest unread message on, if that is about to stop sends or has stopped them. \
+         consumer_group is empty if the topic has no group.";
     REPLICA_IMPAIRED = "mqcontainer_replica_impaired" Gauge Broker ["reason"]
         "1 for the main reason why a replica in Controller or DLedger mode leads only if no other can; reason is disk, \
          old_messages, damage, tables or maintenance.";
@@ -317,7 +320,8 @@ families! {
     STORE_QUARANTINED_MESSAGES = "mqcontainer_store_quarantined_messages" Gauge Broker []
         "Messages that may have been acknowledged and were quarantined since the findings were last cleared.";
     STORE_UNEXPIRED_FILES_DELETED = "mqcontainer_store_unexpired_files_deleted" Gauge Broker []
-        "Unexpired commit log files that were deleted on a nearly full disk since the findings were last cleared.";
+        "Unexpired commit log files that cleanFileForciblyEnable = true has deleted on a nearly full disk since the \
+         findings were last cleared.";
 
     ARCHIVE_SIZE = "mqcontainer_archive_size_bytes" Gauge Broker []
         "Size of the archive's objects that hold messages or their indexes. A broker exports archive metrics only if \

@@ -131,7 +131,7 @@ pub use consume_queue::lite_deletions::{LITE_DELETIONS_QUEUE, LiteDeletion};
 pub use consume_queue::lmq::LMQ_QUEUE_ID;
 pub use consume_queue::queue::{ConsumeQueueEntry, QueueRange};
 pub use disk_space::DiskShare;
-pub use disk_space::limits::Priority;
+pub use disk_space::limits::{Priority, StoreLimit};
 pub use disk_space::neighbors::DiskShares;
 pub use disk_space::reserve::replace_using_reserve;
 pub use disk_space::shares::Standing;
@@ -161,7 +161,7 @@ pub use replica::quarantine::{
     quarantine_entries, quarantine_on_own_disk, quarantine_store_if_requested, whole_store_quarantine_name,
 };
 pub use retention::disk_usage::OldestPendingMessages;
-pub use retention::disk_usage::PinSearch;
+pub use retention::disk_usage::{PinSearch, Unread, UnreadSearch};
 pub use retention::floor_search::{FloorLimits, FoundFloor};
 pub use store::{Event, StartingStore, Store};
 pub use view::{FileFaults, Usage, View, record_restore};

@@ -124,13 +124,20 @@ pub struct SpaceLimits {
     pub max_bytes: Option<u64>,
     /// `replicasPerDiskPartition`. As in Java, a value below 2 has no effect.
     pub brokers_per_disk: u64,
+    /// Whether forced cleaning stops at the oldest unread message, which the owner must then search
+    /// ([`super::Store::set_unread_search`]).
+    pub cleans_only_consumed: bool,
 }
 
 impl SpaceLimits {
     /// Returns the limits in a broker's configuration.
     #[must_use]
     pub fn of(config: &Broker) -> SpaceLimits {
-        SpaceLimits { max_bytes: config.max_store_bytes(), brokers_per_disk: config.brokers_per_disk() }
+        SpaceLimits {
+            max_bytes: config.max_store_bytes(),
+            brokers_per_disk: config.brokers_per_disk(),
+            cleans_only_consumed: config.cleans_only_consumed(),
+        }
     }
 }
 

@@ -133,6 +133,10 @@ fn add_store(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
     if let Some(max_bytes) = store.share.max_bytes {
         out.add(&series::STORE_MAX, Some(owner), &[], to_sample(max_bytes));
     }
+    if let Some(holder) = &snapshot.space_holder {
+        let labels = [holder.topic.as_str(), holder.group.as_deref().unwrap_or_default()];
+        out.add(&series::STORE_HELD, Some(owner), &labels, to_sample(holder.bytes));
+    }
 }
 
 fn add_findings(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {

@@ -121,6 +121,7 @@ fn a_change_needs_a_confirmation_only_in_its_risky_direction() {
         ("", "diskSpaceCleanForciblyRatio = 80"),
         ("", "diskSpaceWarningLevelRatio = 88"),
         ("cleanFileForciblyEnable = false", ""),
+        ("", "cleanFileForciblyEnable = true"),
         ("", "limits.max_store_size = \"9GiB\""),
         ("limits.max_store_size = \"9GiB\"", "limits.max_store_size = \"8GiB\""),
         ("", "replicasPerDiskPartition = 2"),

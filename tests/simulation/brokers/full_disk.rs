@@ -2,7 +2,7 @@
 //! delayed messages are pending.
 //!
 //! Invariants: every accepted message of these kinds is eventually delivered, timers and transactions exactly once, and
-//! the broker's own writes never exhaust the disk.
+//! the broker's own writes never exhaust the disk. A group consumes every message, so that forced cleaning may delete it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +13,8 @@ use mqcontainer::protocol::ids::{QueueId, QueueOffset};
 use mqcontainer::protocol::topic_name::WHEEL_TIMER;
 use mqcontainer::store::{ReadMode, ScanLimit};
 
-use crate::brokers::timers::broker::{Broker, START_MILLIS, TOPIC};
+use crate::brokers::timers::broker::{Broker, DELETES_UNREAD, START_MILLIS, TOPIC};
+use crate::brokers::unread::consume;
 use crate::disk::Crash;
 use crate::runner;
 use crate::support::rng::SeededRng;
@@ -57,10 +58,17 @@ impl World {
         100 * self.broker.disk.used_bytes() / DISK_BYTES
     }
 
+    fn consume(&mut self) {
+        for topic in ["ordinary", TOPIC] {
+            consume(&mut self.broker, "g", topic);
+        }
+    }
+
     /// Sends one message and returns whether the broker accepted it.
     fn send(&mut self, kind: MessageKind) -> bool {
         // Let the broker respond to queued transaction commits first, so that the last response belongs to this send.
         self.broker.advance(0);
+        self.consume();
         self.sent += 1;
         let body = format!("{:0>2500}", self.sent);
         let (topic, property, delay) = match kind {
@@ -93,6 +101,7 @@ impl World {
                 ..Command::default()
             });
             self.broker.advance(1_000);
+            self.consume();
             if std::env::var_os("SIM_STORY").is_some() {
                 let (view, at) = (self.broker.view(), self.broker.now.steady.0 / 1_000);
                 let (log, expiring, used) = (view.log_range(), view.pending_deletion_end(), self.used_percent());
@@ -222,7 +231,7 @@ fn nearly_full_disk_seeds_lose_no_pending_work() {
 /// log and then saves the delay offsets. Here it crashes several times between those two steps.
 #[test]
 fn crashes_do_not_multiply_the_copies_of_delayed_messages() {
-    let mut broker = Broker::new(0, SETTINGS);
+    let mut broker = Broker::new(0, &format!("{SETTINGS}\n{DELETES_UNREAD}"));
     let copy_count = |broker: &Broker| broker.view().queue_range(WHEEL_TIMER, QueueId(0)).max.0;
     broker.send("delayed", &[("DELAY", "17")]);
     (0..4).for_each(|_| broker.fill_commit_log_file());
@@ -231,7 +240,6 @@ fn crashes_do_not_multiply_the_copies_of_delayed_messages() {
     let old_tables = broker.disk.snapshot(config_dir);
     let delay_offsets = |broker: &Broker| broker.disk.content(&config_dir.join("delayOffset.json"));
     let old_offsets = delay_offsets(&broker);
-    // Only forced cleaning copies delayed messages.
     broker.disk.set_used_ratio(Some(0.88));
     for _ in 0..3 {
         let has_saved = (0..3_000).any(|_| {

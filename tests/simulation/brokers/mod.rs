@@ -20,4 +20,5 @@ mod older_tables;
 mod pops;
 mod timers;
 mod turn_effects;
+mod unread;
 mod wrong_clock;

@@ -9,7 +9,7 @@ use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::{DeviceId, Disk, Freeing, PoolId};
 use mqcontainer::protocol::ids::{Millis, PhysicalOffset};
 use mqcontainer::protocol::topic_name::DLEDGER_EPOCH;
-use mqcontainer::store::{AppendError, DiskShare, DiskShares, SpaceLimits, Standing};
+use mqcontainer::store::{AppendError, DiskShare, DiskShares, SpaceLimits, Standing, StoreLimit};
 
 use crate::disk::{Crash, SimDisk};
 use crate::store::replication::{bytes_at, catch_up, follower};
@@ -18,7 +18,8 @@ use crate::store::world::{LOG_FILE_BYTES, World, options};
 
 const DISK_BYTES: usize = 1 << 20;
 const MAX_BYTES: u64 = 20 * LOG_FILE_BYTES;
-const SIZE_LIMIT: SpaceLimits = SpaceLimits { max_bytes: Some(MAX_BYTES), brokers_per_disk: 1 };
+const SIZE_LIMIT: SpaceLimits =
+    SpaceLimits { max_bytes: Some(MAX_BYTES), brokers_per_disk: 1, cleans_only_consumed: false };
 
 /// A disk, and the table of the container whose stores are on it.
 struct Host {
@@ -188,7 +189,7 @@ fn replicas_per_disk_partition_protects_a_store_from_one_in_another_process() {
     let mut quiet = host.open("quiet");
     let mut busy = host.other_process().open("busy");
     for world in [&mut quiet, &mut busy] {
-        world.store().set_space_limits(SpaceLimits { brokers_per_disk: 2, max_bytes: None });
+        world.store().set_space_limits(SpaceLimits { brokers_per_disk: 2, ..SpaceLimits::default() });
     }
     send_all(&mut quiet, 100);
     while host.used_percent() < 84 {
@@ -411,13 +412,16 @@ fn without_forced_cleaning_a_store_refuses_sends_at_its_maximum_size_until_files
     wait(&mut world, 20);
     assert!(share(&world).used_bytes.abs_diff(MAX_BYTES) < LOG_FILE_BYTES && !has_deleted(&world));
     let view = world.view();
-    assert!(view.is_at_max_size() && view.has_disk_space(), "the size must not cause a failover");
+    assert!(
+        view.reached_limit() == Some(StoreLimit::MaxSize) && view.has_disk_space(),
+        "the size must not cause a failover"
+    );
     assert!(view.bytes_available_for_sends() == 0 && view.bytes_available_for_pending_work() > MAX_BYTES);
 
     // No hour is in `deleteWhen`.
     world.now += 100 * 3_600_000;
     wait(&mut world, 20);
-    assert!(has_deleted(&world) && !world.view().is_at_max_size());
+    assert!(has_deleted(&world) && world.view().reached_limit().is_none());
     send_all(&mut world, 1);
 }
 
@@ -433,6 +437,26 @@ fn pending_work_is_never_dropped_for_the_maximum_size() {
     world.store().pin_pending_work_from(None);
     wait(&mut world, 20);
     send_all(&mut world, 1);
+}
+
+#[test]
+fn a_follower_without_space_drops_pending_work_only_if_it_may_delete_unread_messages() {
+    for may_delete_unread in [false, true] {
+        let mut master = World::new(4, FlushDiskType::Sync);
+        let mut replica = follower(5, FlushDiskType::Sync);
+        replica
+            .store()
+            .set_space_limits(SpaceLimits { cleans_only_consumed: !may_delete_unread, ..SpaceLimits::default() });
+        for _ in 0..30 {
+            send_all(&mut master, 1);
+            catch_up(&master, &mut replica, 4_096);
+        }
+        replica.store().pin_pending_work_from(Some(PhysicalOffset(0)));
+        replica.disk.set_used_ratio(Some(0.999));
+        expire_all(&mut replica);
+        wait(&mut replica, 60);
+        assert_eq!(has_deleted(&replica), may_delete_unread);
+    }
 }
 
 #[test]
@@ -453,10 +477,10 @@ fn a_replica_never_refuses_its_masters_data_for_its_maximum_size() {
     // As a master, it refuses sends without waiting for the next regular check.
     assert!(keeping.store().try_promote());
     keeping.run_until_idle();
-    assert!(keeping.view().is_at_max_size());
+    assert_eq!(keeping.view().reached_limit(), Some(StoreLimit::MaxSize));
     expire_all(&mut keeping);
     wait(&mut keeping, 60);
-    assert!(!keeping.view().is_at_max_size());
+    assert_eq!(keeping.view().reached_limit(), None);
 }
 
 #[test]

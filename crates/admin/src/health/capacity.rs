@@ -1,10 +1,12 @@
-//! The rule for a replica that rejects sends or whose disk is filling up.
+//! The rules for a replica that rejects sends, whose disk is filling up, or whose space unread messages use up.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use mqcontainer_protocol::body::disk::{DiskLevel, DiskState, DiskThresholds};
+use mqcontainer_config::advice::Advice;
+use mqcontainer_protocol::body::disk::{DiskLevel, DiskState, DiskThresholds, SpaceHolder};
 use mqcontainer_protocol::headers::operations::runtime_key;
+use mqcontainer_protocol::topic_name;
 
 use super::archive::count;
 use super::{BrokerReport, Finding, Subject};
@@ -29,6 +31,10 @@ impl BrokerReport {
             let used_ratio = runtime.disk_used_ratio()?.max(runtime.get("consumeQueueDiskRatio").unwrap_or(0.0));
             Some(thresholds.judge(used_ratio, runtime.get(runtime_key::IS_WITHIN_DISK_SHARE) == Some(true)))
         })
+    }
+
+    fn space_holder(&self) -> Option<SpaceHolder> {
+        serde_json::from_str(self.runtime.as_ref().ok()?.0.get(runtime_key::SPACE_HOLDER)?).ok()
     }
 
     /// Returns why a master says that it rejects sends.
@@ -62,7 +68,59 @@ pub(super) fn disk_warnings(reports: &[BrokerReport]) -> Vec<Finding> {
             Some(Finding { next_step: advise_on_largest_store(&reports), ..finding })
         }
     };
-    by_disk.into_values().filter_map(warn).collect()
+    space_holder_warnings(reports).into_iter().chain(by_disk.into_values().filter_map(warn)).collect()
+}
+
+/// Names the groups that hold space. Replicas of one broker that name the same share one warning.
+fn space_holder_warnings(reports: &[BrokerReport]) -> Vec<Finding> {
+    let mut warnings = BTreeMap::new();
+    for (report, holder) in reports.iter().filter_map(|report| Some((report, report.space_holder()?))) {
+        let warning = describe_space_holder(&holder, report, Subject::from(&report.broker));
+        warnings.entry((&report.broker.name, holder.topic, holder.group)).or_insert(warning);
+    }
+    warnings.into_values().collect()
+}
+
+/// Says whose unread messages use up the space of `replica`, and how to free it.
+pub fn describe_space_holder(holder: &SpaceHolder, replica: &dyn Display, subject: Subject) -> Finding {
+    let topic = &holder.topic;
+    let cause = match (&holder.group, topic.strip_prefix(topic_name::DLQ_PREFIX)) {
+        (Some(group), _) if holder.is_broadcasting => {
+            format!("the broadcasting group {group} does not report its progress in {topic}")
+        }
+        (Some(group), _) => format!("the group {group} has unread messages in {topic}"),
+        (None, Some(group)) => format!("the group {group} has dead letters"),
+        (None, None) => format!("no group has read {topic}"),
+    };
+    let description = format!(
+        "{cause}, so {replica} must keep {} MiB of its commit log, and refuses sends once its space is used up",
+        holder.bytes.div_ceil(1 << 20)
+    );
+    let next_step = Some(advise_on_space_holder(holder));
+    Finding { next_step, is_disk_warning: true, ..Finding::warning(subject, description) }
+}
+
+fn advise_on_space_holder(holder: &SpaceHolder) -> String {
+    let topic = &holder.topic;
+    let purge = Advice::purge_older(topic);
+    match (&holder.group, topic.strip_prefix(topic_name::DLQ_PREFIX)) {
+        (Some(_), _) if holder.is_broadcasting && holder.may_purge => {
+            format!("Remove the older messages with {purge}, or regularly with {}.", Advice::set_retention(topic))
+        }
+        (Some(group), _) if topic_name::is_retry(topic) => {
+            format!("Let the group catch up, or skip its retries with {}.", Advice::skip_topic(group, topic))
+        }
+        (Some(group), _) if !topic_name::is_lmq(topic) => format!(
+            "Let the group catch up, or skip its messages with {}. If it no longer reads the topic, run {}.",
+            Advice::skip_topic(group, topic),
+            Advice::forget_topic(group, topic)
+        ),
+        (None, Some(group)) => {
+            format!("Resend them with {}, or remove them with {purge}.", Advice::resend_dead_letters(group))
+        }
+        _ if holder.may_purge => format!("Consume the topic, or remove its older messages with {purge}."),
+        _ => "Consume the messages, lower fileReservedTime, or add space.".to_owned(),
+    }
 }
 
 fn advise_on_largest_store(reports: &[&BrokerReport]) -> Option<String> {

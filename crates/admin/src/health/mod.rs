@@ -38,7 +38,7 @@ use super::controllers::configured_controllers;
 use super::membership::{self, Membership};
 use super::{AdminClient, Broker, Error, Partial, PendingWork, RuntimeInfo};
 pub use archive::{ArchiveCondition, ArchiveFault};
-pub use capacity::describe_capacity;
+pub use capacity::{describe_capacity, describe_space_holder};
 pub use condition::describe_lack;
 pub use drift::describe_drift;
 pub use finding::{Finding, FindingKind, Subject};

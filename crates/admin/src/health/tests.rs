@@ -408,6 +408,27 @@ fn replicas_on_one_disk_share_a_warning() {
 }
 
 #[test]
+fn one_warning_names_the_holder_of_the_space_and_a_command_that_applies() {
+    let rows = [
+        (r#"{"topic":"t","group":"g","mayPurge":true}"#, "the group g has unread", "group reset g --topic t --to last"),
+        (
+            r#"{"topic":"t","group":"g","mayPurge":true,"isBroadcasting":true}"#,
+            "broadcasting",
+            "topic purge t --before",
+        ),
+        (r#"{"topic":"t","mayPurge":true}"#, "no group has read t", "topic purge t --before"),
+        (r#"{"topic":"%DLQ%g","mayPurge":true}"#, "the group g has dead letters", "dlq resend g"),
+        (r#"{"topic":"%LMQ%q","group":"g"}"#, "the group g has unread", "lower fileReservedTime"),
+    ];
+    for (holder, cause, remedy) in rows {
+        let runtime = || Ok(RuntimeInfo(table(&[(runtime_key::SPACE_HOLDER, holder)])));
+        let reports = [0, 1].map(|id| BrokerReport { runtime: runtime(), ..report(id, "0.1") });
+        let [warning] = capacity::disk_warnings(&reports).try_into().unwrap();
+        assert!(warning.description.contains(cause) && warning.to_string().contains(remedy), "{warning}");
+    }
+}
+
+#[test]
 fn the_impact_on_clients_names_the_brokers_that_fail() {
     let summary = |a: BrokerReport, b_is_drained| {
         let namesrv = NameServerHealth { address: "host:9876".into(), brokers: Some(2) };

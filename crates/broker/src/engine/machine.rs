@@ -438,11 +438,8 @@ impl Machine {
         self.update_timer_wheel();
         self.update_archive();
         if self.store.is_disk_check_due(now.steady) {
-            self.store.pin_pending_messages(oldest_pending_messages(
-                &self.core.consumer_state,
-                &self.core.schedule,
-                &self.core.context,
-            ));
+            self.store.pin_pending_messages(oldest_pending_messages(&self.core.consumer_state, &self.core.schedule));
+            self.core.offer_unread_search(&mut self.store);
         }
         self.store.take_due_jobs(now).into_iter().for_each(|job| host.submit_job(job));
     }

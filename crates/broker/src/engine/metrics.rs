@@ -33,6 +33,7 @@ impl Core {
             fulfills_role: self.ha.fulfills_role(&self.context, store_failure),
             send_refusal: send_refusal.map(str::to_owned),
             disk: self.context.disk_state(),
+            space_holder: self.context.view.space_holder(),
             aggregated_series_count: self.stats.aggregated_series_count(),
             topics: self.metadata.topics.len(),
             groups: self.metadata.groups.len(),

@@ -38,3 +38,4 @@ mod roles;
 mod shutdown;
 mod term_snapshot;
 mod term_state;
+mod unread;

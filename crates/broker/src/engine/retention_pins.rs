@@ -6,7 +6,7 @@
 //! Each append carries an `AfterAppend`, the operation that continues once it is done, which determines its priority.
 
 use mqcontainer_protocol::ids::{PhysicalOffset, QueueId};
-use mqcontainer_protocol::topic_name::{TRANSACTION_HALF, WHEEL_TIMER};
+use mqcontainer_protocol::topic_name::{self, TRANSACTION_HALF, WHEEL_TIMER};
 use mqcontainer_store::{OldestPendingMessages, Priority};
 
 use crate::basics::context::BrokerContext;
@@ -23,16 +23,13 @@ use crate::messages::action::AfterAppend;
 pub(super) fn oldest_pending_messages(
     consumer_state: &ConsumerState,
     schedule: &ScheduledMessages,
-    context: &BrokerContext,
 ) -> OldestPendingMessages {
     OldestPendingMessages {
         // The system group `CHECKPOINT_GROUP` stores, as its consumer offset, the oldest half message that may be open.
         oldest_half_offset: Some(
             consumer_state.offsets.get(TRANSACTION_HALF, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default(),
         ),
-        // Delayed messages are copied forward as timer messages. With timers disabled they cannot be copied, so they
-        // are left out.
-        oldest_delayed_offsets: schedule.delays.durable_offsets().filter(|_| context.config.timers.enabled).collect(),
+        oldest_delayed_offsets: schedule.delays.durable_offsets().collect(),
     }
 }
 
@@ -55,7 +52,7 @@ impl HaState {
 impl AfterAppend {
     /// Returns the priority, which determines how full the disk may be for the append to be accepted. New sends
     /// (`Send`) are rejected first, and then the records that complete work already accepted, such as a transaction's
-    /// commit (`PendingWork`). The disk usage limits never reject `Essential` records.
+    /// commit (`PendingWork`), and consumers' retries. The disk usage limits never reject `Essential` records.
     pub(crate) fn priority(&self) -> Priority {
         match self {
             // Due timer messages are exempt from the limits, because `on_timers_due` has already checked the space for
@@ -69,10 +66,9 @@ impl AfterAppend {
             }
             // This is a delayed message that is copied forward as a timer message.
             AfterAppend::Delayed { topic, .. } if **topic == *WHEEL_TIMER => Priority::Essential,
-            AfterAppend::Transaction(_)
-            | AfterAppend::Delayed { .. }
-            | AfterAppend::Recall { .. }
-            | AfterAppend::Diversion(_) => Priority::PendingWork,
+            AfterAppend::Transaction(_) | AfterAppend::Delayed { .. } | AfterAppend::Recall { .. } => {
+                Priority::PendingWork
+            }
             // Without these, a group has no leader, forgets its consumers' progress, and can neither admit a new consumer
             // group nor delete a topic.
             AfterAppend::TermMarker { .. } | AfterAppend::Offsets { .. } | AfterAppend::MetadataChange { .. } => {
@@ -80,10 +76,11 @@ impl AfterAppend {
             }
             // A floor may be the only way to free a disk that the archive has filled.
             AfterAppend::Floor(_) => Priority::Essential,
-            AfterAppend::Send(_)
-            | AfterAppend::ReplyMessage { .. }
-            | AfterAppend::SendBack { .. }
-            | AfterAppend::Pop(_) => Priority::Send,
+            AfterAppend::SendBack { .. } | AfterAppend::Diversion(_) => Priority::Retry,
+            // An ordered consumer sends its dead letters like a producer.
+            AfterAppend::Send(send) if topic_name::is_dlq(&send.topic) => Priority::Retry,
+            // A popped message whose retry is rejected is delivered again from its own queue.
+            AfterAppend::Send(_) | AfterAppend::ReplyMessage { .. } | AfterAppend::Pop(_) => Priority::Send,
         }
     }
 }

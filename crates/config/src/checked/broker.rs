@@ -144,6 +144,11 @@ impl Broker {
         Some(self.values.number("limits.max_store_size")).filter(|bytes| *bytes > 0)
     }
 
+    /// Returns whether forced cleaning deletes only consumed messages, because `cleanFileForciblyEnable` is not set.
+    pub fn cleans_only_consumed(&self) -> bool {
+        self.values.optional_bool("cleanFileForciblyEnable").is_none()
+    }
+
     /// Returns `limits.disk_pool`, if it is set.
     pub fn disk_pool(&self) -> Option<&str> {
         Some(self.values.text("limits.disk_pool")).filter(|name| !name.is_empty())

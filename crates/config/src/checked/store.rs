@@ -228,7 +228,8 @@ pub struct Retention {
     pub disk_clean_forcibly_percent: u8,
     /// `diskSpaceWarningLevelRatio`: disk usage in percent above which writes are refused.
     pub disk_warning_percent: u8,
-    /// `cleanFileForciblyEnable`: whether files may be deleted before they expire.
+    /// `cleanFileForciblyEnable`: whether files may be deleted before they expire. If the key is not set, that applies
+    /// only to consumed ones.
     pub clean_forcibly: bool,
 }
 
@@ -244,7 +245,7 @@ impl Retention {
             disk_max_used_percent: values.number("diskMaxUsedSpaceRatio"),
             disk_clean_forcibly_percent: values.number("diskSpaceCleanForciblyRatio"),
             disk_warning_percent: values.number("diskSpaceWarningLevelRatio"),
-            clean_forcibly: values.bool("cleanFileForciblyEnable"),
+            clean_forcibly: values.optional_bool("cleanFileForciblyEnable") != Some(false),
         }
     }
 }

@@ -247,7 +247,7 @@ pub(super) const KEYS: &[Key] = &[
         bytes(0, 1 << 60),
         "0",
         "Maximum size of this broker's files on the disk of its commit log, or 0 for no limit. At that size, the \
-         broker deletes its oldest files, or refuses sends if cleanFileForciblyEnable is false.",
+         broker deletes the files that cleanFileForciblyEnable allows, and then refuses sends.",
     )
     .reloadable(),
     Key::new(

@@ -139,12 +139,12 @@ pub(super) const KEYS: &[Key] = &[
     Key::new("diskSpaceWarningLevelRatio", int(35, 99), "90", "Disk usage in percent above which sends are rejected.")
         .clamped()
         .reloadable(),
-    Key::new(
+    Key::with_derived_default(
         "cleanFileForciblyEnable",
         Kind::Bool,
-        "true",
-        "Whether files may be deleted before they expire when the disk is full or the store has reached \
-         limits.max_store_size.",
+        "only files that every group has consumed",
+        "Whether files are deleted before they expire when the disk is full or the store has reached \
+         limits.max_store_size. With true, that includes unread messages.",
     )
     .reloadable(),
     Key::new(

@@ -14,6 +14,22 @@ pub struct DiskState {
     pub is_within_share: bool,
 }
 
+/// The owner of the oldest unread message of a replica whose space is running out because of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct SpaceHolder {
+    /// The message's topic. The parent stands for a lite topic.
+    pub topic: String,
+    /// The group that has yet to consume the message, or `None` if the topic has no group.
+    pub group: Option<String>,
+    /// Whether that group is broadcasting, so that its consumers do not report their progress.
+    pub is_broadcasting: bool,
+    /// Whether the topic can be purged.
+    pub may_purge: bool,
+    /// The size of the commit log from the message on.
+    pub bytes: u64,
+}
+
 /// The thresholds of a disk. The numbers are the values of `mqcontainer_disk_level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

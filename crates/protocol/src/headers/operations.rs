@@ -166,6 +166,8 @@ pub mod runtime_key {
     pub const CONDITION: &str = "replicaCondition";
     /// How full the disks are, as JSON (body/disk.rs).
     pub const DISK_STATE: &str = "diskState";
+    /// Whose unread messages use up the space, as JSON (body/disk.rs). It is absent if there is enough.
+    pub const SPACE_HOLDER: &str = "spaceHolder";
     /// The damage and losses of the store, as JSON (body/findings.rs). It is absent if there are none.
     pub const STORE_FINDINGS: &str = "storeFindings";
     /// Why a master rejects sends. It is empty if the master accepts them.

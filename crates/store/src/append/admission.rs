@@ -1,10 +1,10 @@
 //! Admission control: checks appends against the limits from the last disk usage check (`disk_space/limits.rs`). The
 //! warning level (`diskSpaceWarningLevelRatio`) is the disk usage above which sends are rejected.
 //!
-//! An append has one of three priorities. `Send` (a new message) is allowed until the log reaches the position
+//! An append has one of four priorities. `Send` (a new message) is allowed until the log reaches the position
 //! `send_limit_offset` or the disk is marked as full. `PendingWork` (work that the broker has already accepted, such as
-//! the delivery of a delayed message) is allowed until `pending_work_limit_offset`. `Essential` (the broker's own
-//! records, and writes that let retention delete a file) is always allowed.
+//! the delivery of a delayed message) is allowed until `pending_work_limit_offset`, and `Retry` somewhat further.
+//! `Essential` (the broker's own records, and writes that let retention delete a file) is always allowed.
 //!
 //! A follower does not know the priorities of its leader's records. It treats all messages as pending work, and
 //! recognizes the broker's own records by their topics.
@@ -46,9 +46,11 @@ impl AppendLimits {
         priority: impl Fn() -> Priority,
     ) -> Result<(), AppendError> {
         if self.disk_full_reason.is_some() || position >= self.byte_limits.send_limit_offset {
+            let ByteLimits { pending_work_limit_offset, retry_limit_offset, .. } = self.byte_limits;
             let is_admitted = match priority() {
                 Priority::Send => false,
-                Priority::PendingWork => position < self.byte_limits.pending_work_limit_offset,
+                Priority::PendingWork => position < pending_work_limit_offset,
+                Priority::Retry => position < pending_work_limit_offset.max(retry_limit_offset),
                 Priority::Essential => true,
             };
             if !is_admitted {

@@ -11,8 +11,10 @@
 //! used:  ... | diskSpaceCleanForciblyRatio | diskSpaceWarningLevelRatio | headroom | 100 %
 //! Priority::Send      ------------------------------------------------->
 //! Priority::PendingWork ----------------------------------------------->  (*)
+//! Priority::Retry     ----------------------------------------------->  (**)
 //! Priority::Essential ----------------------------------------------------------------->
 //! (*) and beyond the warning level until only the headroom is free, if that lets retention free space
+//! (**) likewise, and into the headroom
 //! ```
 //!
 //! On a shared disk, sends of a store within its share go further, and pending work of a store above it stops earlier
@@ -43,6 +45,10 @@ const MIN_FREE_PERCENT_OF_FILE: u64 = 150;
 /// copies forward.
 const FOLLOWER_HEADROOM_DIVISOR: u64 = 4;
 
+/// Retries may use this many tenths of the space above the warning level. That is more than pending work uses, which would
+/// otherwise leave them nothing.
+const RETRY_TENTHS: u64 = 6;
+
 /// A follower at its limit still accepts messages for 1/50 of the free space (`ByteLimits::in_flight_allowance`).
 const IN_FLIGHT_ALLOWANCE_DIVISOR: u64 = 50;
 
@@ -61,6 +67,9 @@ pub enum Priority {
     Send,
     /// A write that finishes accepted work, such as a transaction commit or the delivery of a delayed message.
     PendingWork,
+    /// A consumer's retry or dead letter. The consumer cannot pass a failed message without it, and forced cleaning may be
+    /// waiting for that consumer.
+    Retry,
     /// One of the broker's own records, or a write that lets retention delete a file.
     Essential,
 }
@@ -70,8 +79,16 @@ pub enum Priority {
 pub(crate) enum SendLimit {
     /// The usage of the commit log's disk.
     Disk(Standing),
+    Store(StoreLimit),
+}
+
+/// A limit for sends that applies however empty the disk is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreLimit {
     /// `limits.max_store_size`.
     MaxSize,
+    /// The store's share of the disk, which unread messages may not exceed.
+    Share,
 }
 
 /// The log position limits computed by a disk usage check.
@@ -83,7 +100,9 @@ pub(crate) struct ByteLimits {
     /// Pending work may be written up to this position, even if sends are rejected. On a follower, the limit applies to
     /// replicated data.
     pub(crate) pending_work_limit_offset: PhysicalOffset,
-    /// The bytes of messages that a follower accepts beyond that position, in total. Its leader may have reached the same
+    /// Retries may be written up to this position, and as far as pending work.
+    pub(crate) retry_limit_offset: PhysicalOffset,
+    /// The bytes of messages that a follower accepts beyond its limit, in total. Its leader may have reached the same
     /// limit with messages in flight, which would otherwise hold up all later elections and consumer offsets.
     pub(crate) in_flight_allowance: u64,
     /// The next disk usage check is due when the log reaches this position, if not earlier.
@@ -98,6 +117,7 @@ impl Default for ByteLimits {
             send_limit_offset: unlimited,
             send_limit: SendLimit::Disk(Standing::Unshared),
             pending_work_limit_offset: PhysicalOffset(0),
+            retry_limit_offset: PhysicalOffset(0),
             in_flight_allowance: 0,
             disk_check_offset: unlimited,
         }
@@ -107,13 +127,13 @@ impl Default for ByteLimits {
 impl ByteLimits {
     /// Rejects sends from `offset` on, unless the disk limits them earlier. Pending work and replicated data may still
     /// use the space that the disk has for sends.
-    pub(crate) fn with_max_size_at(self, offset: PhysicalOffset) -> ByteLimits {
+    pub(crate) fn with_store_limit(self, limit: StoreLimit, offset: PhysicalOffset) -> ByteLimits {
         if offset >= self.send_limit_offset {
             return self;
         }
         ByteLimits {
             send_limit_offset: offset,
-            send_limit: SendLimit::MaxSize,
+            send_limit: SendLimit::Store(limit),
             pending_work_limit_offset: self.pending_work_limit_offset.max(self.send_limit_offset),
             ..self
         }
@@ -192,6 +212,11 @@ impl LogDisk {
         self.headroom().min(self.space.available / 2).max(for_one_copy).max(for_neighbors)
     }
 
+    /// Returns the bytes that retries leave free. They stop where a follower with the same disk would stop replicating.
+    fn free_after_retries(&self) -> u64 {
+        self.free_above_warning(RETRY_TENTHS).max(LogDisk { is_leader: false, ..*self }.headroom())
+    }
+
     /// Returns whether nothing but the headroom is free.
     pub(crate) fn has_only_headroom_left(&self) -> bool {
         self.space.available <= self.headroom()
@@ -215,12 +240,17 @@ impl LogDisk {
             PendingWorkPolicy::Proceeds => position_leaving_free(self.headroom()),
             PendingWorkPolicy::MustProceed => position_leaving_free(self.free_after_required_work()),
         };
+        let retry_limit_offset = match pending {
+            PendingWorkPolicy::Waits => PhysicalOffset(0),
+            _ => position_leaving_free(self.free_after_retries()),
+        };
         let disk_check_offset = position_after((self.space.total / CHECK_INTERVAL_DIVISOR).max(1));
         ByteLimits {
             // Usage exactly at the warning level does not yet exceed it, so sends may use one more byte.
             send_limit_offset: position_leaving_free(self.free_after_sends().saturating_sub(1)),
             send_limit: SendLimit::Disk(self.standing),
             pending_work_limit_offset,
+            retry_limit_offset,
             // The free space is capped, because the full disk may be that of the consume queues.
             in_flight_allowance: self.space.available.min(self.free_above_warning(0)) / IN_FLIGHT_ALLOWANCE_DIVISOR,
             disk_check_offset: if pending_work_limit_offset > self.log_end {
@@ -346,6 +376,13 @@ mod tests {
             writable_bytes(disk, PendingWorkPolicy::Waits).0
         };
         assert_eq!([100, 4_000, 9_000].map(writable), [7_001, 4_001, 2_001]);
+    }
+
+    #[test]
+    fn retries_go_further_than_pending_work_but_not_than_a_follower_or_into_the_space_of_neighbors() {
+        let writable = |disk: LogDisk| disk.limits(PendingWorkPolicy::Proceeds).retry_limit_offset - disk.log_end;
+        assert_eq!([100, 10_000].map(|file_bytes| writable(disk(10_000, file_bytes, LEADER))), [6_000, 5_000]);
+        assert_eq!(writable(LogDisk { standing: Standing::AboveShare, ..disk(10_000, 100, LEADER) }), 2_000);
     }
 
     #[test]

@@ -28,7 +28,8 @@ pub(crate) enum Cleaning {
     Disabled,
     /// Files are being deleted, or none needs to be.
     KeepsUp,
-    /// Files should go, but none can: they hold pending work or unarchived messages, or only the active one is left.
+    /// Files should go, but none can: they hold pending work, unread or unarchived messages, or only the active one
+    /// is left.
     HeldBack,
 }
 

@@ -3,7 +3,7 @@
 //! `shares` divides a disk among the stores on it, which know each other through `neighbors`. `max_size` limits one store.
 //! `limits` converts the result into limits for appends. `reserve` holds back enough space for a broker to start on a full
 //! disk. `late_freeing` corrects the measurements of file systems that report a deletion late.
-//! `first_copy` keeps a new replica from causing forced cleaning.
+//! `first_copy` keeps a new replica from causing forced cleaning. `unread` limits what forced cleaning may not delete.
 
 pub(super) mod first_copy;
 pub(super) mod late_freeing;
@@ -13,15 +13,17 @@ pub(super) mod neighbors;
 pub(super) mod provisional;
 pub(super) mod reserve;
 pub(super) mod shares;
+pub(super) mod unread;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use mqcontainer_config::StoreOptions;
 use mqcontainer_env::DiskSpace;
+use mqcontainer_protocol::body::disk::SpaceHolder;
 use mqcontainer_protocol::ids::PhysicalOffset;
 use parking_lot::Mutex;
 
-use limits::{ByteLimits, SendLimit};
+use limits::{ByteLimits, SendLimit, StoreLimit};
 use provisional::ProvisionalShare;
 use shares::Standing;
 
@@ -59,8 +61,9 @@ pub(super) struct DiskStatus {
     provisional_share: Mutex<Option<ProvisionalShare>>,
     /// Why a first copy waits for space, if it does.
     copy_obstacle: Mutex<Option<String>>,
-    /// Whether sends are refused only because of `limits.max_store_size`.
-    is_at_max_size: AtomicBool,
+    /// Set if sends are refused although the disk has space for them.
+    reached_limit: Mutex<Option<StoreLimit>>,
+    space_holder: Mutex<Option<SpaceHolder>>,
     /// Whether the last write of the log failed for lack of space, or the disk is too full for further writes.
     is_full: AtomicBool,
     /// The log offsets up to which the disk space limits allow writes: one for producers' sends, and one for pending
@@ -79,7 +82,8 @@ impl Default for DiskStatus {
             share: Mutex::default(),
             provisional_share: Mutex::default(),
             copy_obstacle: Mutex::default(),
-            is_at_max_size: AtomicBool::new(false),
+            reached_limit: Mutex::default(),
+            space_holder: Mutex::default(),
             is_full: AtomicBool::new(false),
             send_limit_offset: AtomicI64::new(i64::MAX),
             pending_work_limit_offset: AtomicI64::new(0),
@@ -116,12 +120,21 @@ impl DiskStatus {
         *self.copy_obstacle.lock() = obstacle;
     }
 
-    pub(super) fn is_at_max_size(&self) -> bool {
-        self.is_at_max_size.load(Ordering::Relaxed)
+    pub(super) fn reached_limit(&self) -> Option<StoreLimit> {
+        // Each turn asks, so the usual answer takes no lock.
+        self.is_full().then(|| *self.reached_limit.lock()).flatten()
     }
 
-    pub(super) fn set_at_max_size(&self, is_at_max_size: bool) {
-        self.is_at_max_size.store(is_at_max_size, Ordering::Relaxed);
+    pub(super) fn set_reached_limit(&self, limit: Option<StoreLimit>) {
+        *self.reached_limit.lock() = limit;
+    }
+
+    pub(super) fn space_holder(&self) -> Option<SpaceHolder> {
+        self.space_holder.lock().clone()
+    }
+
+    pub(super) fn set_space_holder(&self, holder: Option<SpaceHolder>) {
+        *self.space_holder.lock() = holder;
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -167,7 +180,8 @@ pub(super) fn send_limit_reason(settings: &StoreOptions, limit: SendLimit) -> St
         SendLimit::Disk(Standing::Unshared) => usage(),
         SendLimit::Disk(Standing::AboveShare) => format!("{}, and this broker uses more than its share", usage()),
         SendLimit::Disk(Standing::WithinShare) => format!("{}, and so is half of the rest", usage()),
-        SendLimit::MaxSize => "this broker's store has reached limits.max_store_size".to_owned(),
+        SendLimit::Store(StoreLimit::MaxSize) => "this broker's store has reached limits.max_store_size".to_owned(),
+        SendLimit::Store(StoreLimit::Share) => "unread messages have filled this broker's share of the disk".to_owned(),
     }
 }
 

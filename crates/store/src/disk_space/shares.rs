@@ -12,7 +12,8 @@
 //! | Above 95% | | Refuses sends |
 //!
 //! The stores above their share have stopped writing before 93%. If the disk stays above that level, they have therefore
-//! shown that they cannot keep it from filling.
+//! shown that they cannot keep it from filling. By default, a store deletes only consumed files, and `unread.rs` keeps the
+//! others within its share.
 
 use mqcontainer_env::DiskSpace;
 
@@ -255,7 +256,7 @@ mod tests {
     }
 
     fn one_of(brokers_per_disk: u64, used: u64) -> Occupant {
-        Occupant { limits: SpaceLimits { brokers_per_disk, max_bytes: None }, ..store(used) }
+        Occupant { limits: SpaceLimits { brokers_per_disk, ..SpaceLimits::default() }, ..store(used) }
     }
 
     fn sized(max_bytes: u64, used: u64) -> Occupant {

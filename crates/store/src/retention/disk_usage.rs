@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use mqcontainer_config::StoreOptions;
 use mqcontainer_env::{Disk, DiskSpace, Freeing, Inodes, OpenMode, PoolId, SpacePool};
+use mqcontainer_protocol::body::disk::SpaceHolder;
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer_protocol::topic_name::{SCHEDULE, TRANSACTION_HALF};
 
@@ -36,6 +37,18 @@ pub struct OldestPendingMessages {
 /// log, so it runs only when files are due for deletion.
 pub type PinSearch = Box<dyn FnOnce() -> PhysicalOffset + Send + Sync>;
 
+/// A blocking search for the oldest unread message. It visits all queues, so it runs only while space is short.
+pub type UnreadSearch = Box<dyn FnOnce() -> Unread + Send + Sync>;
+
+/// The result of an [`UnreadSearch`].
+#[derive(Debug)]
+pub struct Unread {
+    /// All messages before this position have been consumed, or are pending work.
+    pub from: PhysicalOffset,
+    /// The owner of the unread message there, if there is one.
+    pub holder: Option<SpaceHolder>,
+}
+
 /// What a disk usage check does with the marker of a first copy (`store/first_copy.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MarkerCheck {
@@ -54,6 +67,7 @@ pub(crate) struct DiskCheckInput {
     pub(crate) queues_with_files: u64,
     pub(crate) oldest_pending: OldestPendingMessages,
     pub(crate) pin_search: Option<PinSearch>,
+    pub(crate) unread_search: Option<UnreadSearch>,
     pub(crate) shares: DiskShares,
     /// Whether the sizes of the directories are due to be measured again.
     pub(crate) measures_dirs: bool,
@@ -86,6 +100,8 @@ pub(crate) struct DiskReport {
     pub(crate) oldest_delayed_position: Option<PhysicalOffset>,
     /// The result of the [`PinSearch`], if this check has run one.
     pub(crate) searched_pin: Option<PhysicalOffset>,
+    /// The result of the [`UnreadSearch`], if this check has run one.
+    pub(crate) unread: Option<Unread>,
     pub(crate) has_first_copy_marker: bool,
 }
 
@@ -156,6 +172,7 @@ pub(crate) fn check_disk(
             .filter_map(|(queue, offset)| oldest_pending_position(log, queues, SCHEDULE, *queue, *offset))
             .min(),
         searched_pin: input.pin_search.take().map(|search| search()),
+        unread: input.unread_search.take().map(|search| search()),
         has_first_copy_marker: check_marker(disk, &store.root.join(FIRST_COPY), input.first_copy_marker),
         input,
     })
@@ -176,9 +193,15 @@ fn can_create_file(disk: &dyn Disk, dir: &Path) -> bool {
     disk.open(&probe, OpenMode::Create { len: 0 }).is_ok() && disk.remove(&probe).is_ok()
 }
 
+/// Returns the position from which the log may hold messages that have no queue entry, because they are not dispatched yet
+/// or lie in a range that awaits repair.
+pub(crate) fn queued_end(log: &CommitLog) -> PhysicalOffset {
+    log.damage.first_awaiting_repair().into_iter().fold(log.dispatched(), Ord::min)
+}
+
 /// Returns a lower bound for the log positions of the queue's messages from `offset` on, or `None` if the queue does
 /// not exist.
-fn oldest_pending_position(
+pub(crate) fn oldest_pending_position(
     log: &CommitLog,
     queues: &QueueTable,
     topic: &str,
@@ -187,8 +210,7 @@ fn oldest_pending_position(
 ) -> Option<PhysicalOffset> {
     // If the queue has no pending message, the bound is the dispatched offset. Read it before the queue's range, so
     // that it is also a lower bound for a message that is dispatched between the two reads.
-    // A range that awaits repair may hold pending messages that have no queue entry.
-    let dispatched = log.damage.first_awaiting_repair().into_iter().fold(log.dispatched(), Ord::min);
+    let dispatched = queued_end(log);
     let queue = queues.get(topic, queue)?;
     let range = queue.range();
     let oldest = offset.max(range.min);

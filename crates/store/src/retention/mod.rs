@@ -10,7 +10,8 @@
 //!
 //! - A commit log file is deleted only when the queues, the index and the DLedger metadata derived from it are durable.
 //! - Pending work, such as an undelivered timer message, is copied forward (appended again) before its file is deleted.
-//!   It is dropped only as a last resort on a full disk (see `pins`).
+//!   It is dropped only with `cleanFileForciblyEnable = true`, as a last resort on a full disk (see `pins`).
+//! - Without that setting, no file with an unread message is deleted before it expires (`store/unread.rs`).
 //! - As the disk fills, sends are rejected early enough to leave space for those copies.
 
 pub(super) mod delete;

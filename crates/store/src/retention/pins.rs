@@ -9,8 +9,9 @@
 //! ```
 //!
 //! `disk_space/limits.rs` reserves space for the copies. Only a leader (master) makes copies, and its followers (slaves)
-//! replicate them. Pending work is dropped only as a last resort. A leader drops it when its disk is full and copying
-//! has made no progress for ten minutes. A follower drops it when it has no space left for the copies.
+//! replicate them. Pending work is dropped only with `cleanFileForciblyEnable = true`, and as a last resort. A leader
+//! drops it when its disk is full and copying has made no progress for ten minutes. A follower drops it when it has no
+//! space left for the copies.
 
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
 
@@ -22,7 +23,7 @@ const STALL_MILLIS_MAX: i64 = 600_000;
 /// The urgency of deleting log files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DiskPressure {
-    /// Deletion can wait.
+    /// Deletion can wait, or must.
     None,
     /// The disk of a leader is full, so the leader rejects sends until files are deleted.
     Full,

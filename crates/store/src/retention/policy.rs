@@ -64,7 +64,9 @@ pub(crate) struct SpaceNeeds {
     /// How much of the log forced cleaning should delete.
     pub(crate) log_bytes_to_free: u64,
     /// Whether forced cleaning should free space on the separate disk of the consume queues.
-    is_queue_disk_low: bool,
+    pub(crate) is_queue_disk_low: bool,
+    /// Forced cleaning keeps the files from this position on, because they may hold unread messages.
+    pub(crate) held_from: Option<PhysicalOffset>,
     /// Whether expired files are deleted at any hour (`diskMaxUsedSpaceRatio`).
     pub(crate) is_above_max_usage: bool,
     full_disk: Option<&'static str>,
@@ -79,6 +81,7 @@ impl SpaceNeeds {
         SpaceNeeds {
             log_bytes_to_free: log.bytes_to_free,
             is_queue_disk_low: queues.bytes_to_free > 0,
+            held_from: None,
             is_above_max_usage: is_above_max_usage(disks.log) || disks.queues.is_some_and(is_above_max_usage),
             full_disk: log.is_full.then_some(LOG_DISK_DESCRIPTION).or(full_queue_disk),
         }
@@ -122,7 +125,7 @@ pub(crate) fn decide(
     (now, cutoff): (Millis, &Cutoff),
     is_manual: bool,
 ) -> RetentionDecision {
-    let SpaceNeeds { log_bytes_to_free, is_queue_disk_low, is_above_max_usage, full_disk } = needs;
+    let SpaceNeeds { log_bytes_to_free, is_queue_disk_low, held_from, is_above_max_usage, full_disk } = needs;
     let is_deletion_time = is_manual || local_hour(now).is_some_and(|hour| options.delete_when.contains(&hour));
     let mut decision =
         RetentionDecision { to_delete: Vec::new(), full_disk, is_forced: false, is_expiry_held_back: false };
@@ -132,7 +135,8 @@ pub(crate) fn decide(
     let batch = segments.iter().zip(&expired).take(deletable_count.min(options.delete_file_batch_max as usize));
     for (segment, &is_expired) in batch {
         let is_low_on_space = freed_bytes < log_bytes_to_free || decision.to_delete.is_empty() && is_queue_disk_low;
-        if !(options.clean_forcibly && is_low_on_space || is_expired && (is_deletion_time || is_above_max_usage)) {
+        let may_go_early = options.clean_forcibly && held_from.is_none_or(|held_from| segment.base < held_from.0);
+        if !(may_go_early && is_low_on_space || is_expired && (is_deletion_time || is_above_max_usage)) {
             break;
         }
         decision.to_delete.push(segment.base);

@@ -4,7 +4,7 @@ use mqcontainer_env::{DiskSpace, Inodes};
 use mqcontainer_protocol::ids::PhysicalOffset;
 
 use super::{Event, Store};
-use crate::disk_space::limits::{ByteLimits, LogDisk, QueueLimits, SendLimit};
+use crate::disk_space::limits::{ByteLimits, LogDisk, QueueLimits, SendLimit, StoreLimit};
 use crate::disk_space::max_size::{Cleaning, StoreSize};
 use crate::disk_space::shares::Verdict;
 use crate::disk_space::{LOG_DISK_DESCRIPTION, send_limit_reason, usage_limit_reason};
@@ -39,9 +39,12 @@ impl Store {
             Some(disk) if disk != LOG_DISK_DESCRIPTION => Some(usage_limit_reason(&settings, disk)),
             _ => is_at_limit.then(|| send_limit_reason(&settings, limits.send_limit)),
         };
-        let is_at_max_size = is_at_limit && limits.send_limit == SendLimit::MaxSize;
-        self.maintenance.is_out_of_space &= is_at_limit && !is_at_max_size;
-        self.shared.disk_status.set_at_max_size(is_at_max_size);
+        let reached_limit = match limits.send_limit {
+            SendLimit::Store(limit) if is_at_limit => Some(limit),
+            _ => None,
+        };
+        self.maintenance.is_out_of_space &= is_at_limit && reached_limit.is_none();
+        self.shared.disk_status.set_reached_limit(reached_limit);
         self.set_disk_full(reason, events);
     }
 
@@ -104,7 +107,20 @@ pub(super) fn limit_to_size(limits: ByteLimits, disk: &LogDisk, size: StoreSize,
     let disk_check_offset = limits.disk_check_offset.min(position_after(size.bytes_until_check()));
     let limits = ByteLimits { disk_check_offset, ..limits };
     match size.bytes_for_sends(cleaning) {
-        Some(bytes) if disk.is_leader => limits.with_max_size_at(position_after(bytes)),
+        Some(bytes) if disk.is_leader => limits.with_store_limit(StoreLimit::MaxSize, position_after(bytes)),
         _ => limits,
     }
+}
+
+/// Adds the limit for unread messages to the limits of a leader's `disk`. They hold the log from `held_from` on, and may
+/// hold `bytes_max`.
+pub(super) fn limit_to_share(
+    limits: ByteLimits,
+    disk: &LogDisk,
+    held_from: PhysicalOffset,
+    bytes_max: u64,
+) -> ByteLimits {
+    // The limit moves with the consumers, so it is renewed before a log whose consumers keep up can reach it.
+    let disk_check_offset = limits.disk_check_offset.min(disk.log_end + (bytes_max / 4).cast_signed());
+    ByteLimits { disk_check_offset, ..limits }.with_store_limit(StoreLimit::Share, held_from + bytes_max.cast_signed())
 }

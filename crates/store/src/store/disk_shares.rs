@@ -29,7 +29,7 @@ const MEASURE_INTERVAL_MILLIS: i64 = 60_000;
 
 /// The store's limits, its place among its neighbors, and what it remembers from one disk usage check to the next.
 pub(super) struct ShareState {
-    limits: SpaceLimits,
+    pub(super) limits: SpaceLimits,
     membership: Membership,
     /// `limits.disk_pool`.
     log_pool_name: Option<Arc<str>>,
@@ -61,6 +61,8 @@ pub(super) struct Assessment {
     pub(super) is_disk_low: bool,
     /// `None` if the store has no maximum size.
     pub(super) size: Option<StoreSize>,
+    /// How much of the log unread messages may hold, if the store's share limits that.
+    pub(super) held_bytes_max: Option<u64>,
 }
 
 impl ShareState {
@@ -197,7 +199,7 @@ impl Store {
         }
         let used_bytes = footprint.on(report.log_pool.id).used;
         let max_bytes = self.shares.limits.max_bytes;
-        let is_last_resort = retention.clean_forcibly && log.standing == Standing::WithinShare && log.bytes_to_free > 0;
+        let is_last_resort = self.may_delete_unread() && log.standing == Standing::WithinShare && log.bytes_to_free > 0;
         if !std::mem::replace(&mut self.shares.is_last_resort, is_last_resort) && is_last_resort {
             tracing::warn!(
                 root = %self.shared.options.store.root.display(),
@@ -217,7 +219,8 @@ impl Store {
         });
         self.shared.disk_status.set_share(share, provisional);
         self.shares.membership.publish(footprint);
-        Assessment { needs, verdict: log, is_disk_low, size }
+        let held_bytes_max = self.keep_unread(report, retention, (log, size), &mut needs);
+        Assessment { needs, verdict: log, is_disk_low, size, held_bytes_max }
     }
 
     pub(super) fn log_bytes(&self, report: &DiskReport) -> u64 {
@@ -232,15 +235,20 @@ impl Store {
 
     fn footprint(&self, report: &DiskReport, retention: &Retention) -> Footprint {
         let active_file_bytes = report.input.written.0.rem_euclid(self.shared.log.segment_bytes()).unsigned_abs();
+        let consumed_bytes = self.consumed_bytes(report).unwrap_or(u64::MAX);
+        let may_clean = retention.clean_forcibly && !self.first_copy.is_running() && consumed_bytes > 0;
         let occupant = |pool| {
             let bytes = |kind| self.dir_bytes(report, pool, kind);
             let is_log_disk = pool == report.log_pool.id;
             let log_bytes = if is_log_disk { self.log_bytes(report) } else { 0 };
-            let deletable =
-                if is_log_disk { log_bytes.saturating_sub(active_file_bytes) } else { bytes(FileKind::Derived) };
+            let deletable = if is_log_disk {
+                log_bytes.saturating_sub(active_file_bytes).min(consumed_bytes)
+            } else {
+                bytes(FileKind::Derived)
+            };
             Occupant {
                 used: log_bytes + bytes(FileKind::Derived) + bytes(FileKind::Fixed) + bytes(FileKind::Quarantined),
-                reclaimable: if retention.clean_forcibly && !self.first_copy.is_running() { deletable } else { 0 },
+                reclaimable: if may_clean { deletable } else { 0 },
                 being_freed: if is_log_disk { self.shares.recent_deletions.unreported_bytes() } else { 0 },
                 limits: SpaceLimits {
                     max_bytes: self.shares.limits.max_bytes.filter(|_| is_log_disk),

@@ -110,8 +110,8 @@ impl Store {
         self.shared.disk_status.set_copy_obstacle(match limit {
             CopyLimit::Shortfall(bytes) => Some(format!(
                 "the copied commit log does not fit below diskSpaceCleanForciblyRatio; free at least {} MiB on this \
-                 replica's disk, or choose another. To copy anyway and let the brokers on that disk delete unconsumed \
-                 messages, delete {}",
+                 replica's disk, or choose another. To copy anyway and let the brokers on that disk delete unexpired \
+                 messages or refuse sends, delete {}",
                 bytes.div_ceil(MIB),
                 self.shared.options.store.root.join(FIRST_COPY).display()
             )),

@@ -30,6 +30,7 @@ mod role;
 mod tests;
 mod timers;
 mod truncation;
+mod unread;
 
 use std::sync::Arc;
 

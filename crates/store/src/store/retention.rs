@@ -9,12 +9,12 @@
 //! - The broker releases a pin by *copying the work forward*: it appends the record again at the end of the log. The
 //!   *headroom* is the disk space that is kept free for such copies.
 //! - *Forced cleaning* deletes unexpired log files, because disk usage is above `diskSpaceCleanForciblyRatio` or the
-//!   store is above its maximum size. `disk_shares.rs` decides how much.
+//!   store is above its maximum size. `disk_shares.rs` decides how much, and `unread.rs` where it must stop.
 //! - A *leader* is the store of a master or DLedger leader, and a *follower* is the store of any other replica.
 
 use mqcontainer_protocol::ids::{Millis, Moment, PhysicalOffset, millis};
 
-use super::disk_limits::limit_to_size;
+use super::disk_limits::{limit_to_share, limit_to_size};
 use super::disk_shares::Assessment;
 use super::{Event, Store};
 use crate::archive::Pressure;
@@ -23,7 +23,7 @@ use crate::disk_space::limits::{LogDisk, PendingWorkPolicy};
 use crate::disk_space::max_size::Cleaning;
 use crate::files::open_files::FileId;
 use crate::job::Work;
-use crate::retention::disk_usage::{DiskCheckInput, DiskReport, OldestPendingMessages, PinSearch};
+use crate::retention::disk_usage::{DiskCheckInput, DiskReport, OldestPendingMessages, PinSearch, UnreadSearch};
 use crate::retention::pins::{DiskPressure, RetentionPins};
 use crate::retention::policy::{self, SegmentInfo};
 
@@ -56,6 +56,8 @@ pub(super) struct RetentionState {
     pin_search: Option<PinSearch>,
     /// Whether the next disk usage check runs `pin_search`.
     is_pin_search_due: bool,
+    pub(super) wants_unread_search: bool,
+    pub(super) unread_search: Option<UnreadSearch>,
     /// Whether the next disk usage check syncs the file system first (`disk_space/late_freeing.rs`).
     is_commit_due: bool,
     /// Whether the warning that the disk is too small for the log file size has been logged.
@@ -152,6 +154,7 @@ impl Store {
             queues_with_files,
             oldest_pending,
             pin_search,
+            unread_search: self.retention.unread_search.take(),
             shares: self.shares.table(),
             measures_dirs: self.is_measurement_due(now),
             first_copy_marker: self.first_copy.marker_check(),
@@ -175,7 +178,7 @@ impl Store {
         let segments: Vec<_> = report.segments.iter().copied().filter(|segment| segment.base >= log_start.0).collect();
         let cutoff = self.file_cutoff();
         self.shared.missing_files.check_expiry(log_start, &cutoff);
-        let Assessment { needs, verdict, is_disk_low, size } = self.assess_space(report, retention);
+        let Assessment { needs, verdict, is_disk_low, size, held_bytes_max } = self.assess_space(report, retention);
         let mut decision = policy::decide(retention, &segments, first_retained_base, needs, (now, &cutoff), is_manual);
         self.shared.clock.set_holds_back_files(decision.is_expiry_held_back);
         if !decision.to_delete.is_empty() && self.prepare_thorough_check(report, is_disk_low) {
@@ -223,6 +226,12 @@ impl Store {
             };
             limits = limit_to_size(limits, &disk, size, cleaning);
         }
+        if let Some((held_from, bytes_max)) = needs.held_from.zip(held_bytes_max)
+            && disk.is_leader
+            && decision.full_disk.is_none()
+        {
+            limits = limit_to_share(limits, &disk, held_from, bytes_max);
+        }
         self.set_disk_space_limits(limits);
         self.update_queue_limits(report.inodes, report.input.queues_with_files);
         self.update_send_refusal(decision.full_disk, events);
@@ -230,7 +239,7 @@ impl Store {
             self.retention.manual_checks_left = self.retention.manual_checks_left.saturating_sub(1);
         }
         self.schedule_segment_deletion(decision.to_delete, &segments);
-        if is_disk_low {
+        if is_disk_low && self.may_delete_unread() {
             self.shared.losses.add_unexpired_files(policy::count_unexpired(
                 &segments,
                 &cutoff,
@@ -272,9 +281,9 @@ impl Store {
         disk: &LogDisk,
         decision: &mut policy::RetentionDecision,
     ) -> Option<PhysicalOffset> {
-        // Delay levels must be shorter than the retention time (docs/operations/retention.md). Delayed messages
-        // therefore need protection only from forced cleaning, which deletes unexpired files.
-        let delayed = report.oldest_delayed_position.filter(|_| decision.is_forced);
+        // Delayed messages are copied forward as timers. Without those, their file stays until they are delivered.
+        let drops_delayed = self.shared.options.timers.is_none() && decision.is_forced && self.may_delete_unread();
+        let delayed = report.oldest_delayed_position.filter(|_| !drops_delayed);
         let oldest_pinned = [self.retention.pinned_from, report.searched_pin, report.oldest_half_position, delayed]
             .into_iter()
             .flatten()
@@ -292,6 +301,7 @@ impl Store {
         }
         let is_low_on_space = decision.full_disk.is_some() || decision.is_forced;
         let pressure = match disk.is_leader {
+            _ if !self.may_delete_unread() => DiskPressure::None,
             true if decision.full_disk.is_some() => DiskPressure::Full,
             false if is_low_on_space && (disk.has_only_headroom_left() || decision.is_queue_disk_full()) => {
                 DiskPressure::FollowerExhausted

@@ -1,19 +1,24 @@
 //! Disk space, floors and the clock by which messages expire.
 
+use std::sync::Arc;
+
+use mqcontainer_protocol::body::disk::SpaceHolder;
 use mqcontainer_protocol::ids::{Now, PhysicalOffset, QueueId, QueueOffset};
 
 use super::View;
 use crate::clock::{Clock, Cutoff};
 use crate::consume_queue::queue::ConsumeQueueEntry;
+use crate::disk_space::limits::StoreLimit;
 use crate::error::ReadError;
 use crate::read_mode::ReadMode;
+use crate::retention::disk_usage::{oldest_pending_position, queued_end};
 use crate::retention::floor_search::{FloorLimits, FloorSearch, FoundFloor, has_expired};
 
 impl View {
     /// Returns whether the disk had space for messages at the last write or disk usage check.
     #[must_use]
     pub fn has_disk_space(&self) -> bool {
-        !self.shared.disk_status.is_full() || self.is_at_max_size()
+        !self.shared.disk_status.is_full() || self.reached_limit().is_some()
     }
 
     /// Returns why a new replica waits for disk space instead of copying its master's log, and how to end the wait.
@@ -28,11 +33,42 @@ impl View {
         (percent > self.shared.settings.get().retention.disk_warning_percent.into()).then_some(percent)
     }
 
-    /// Returns whether sends are refused because of `limits.max_store_size`. That is no reason to prefer another replica
-    /// as master, because all replicas hold the same messages.
+    /// Returns the limit that refuses sends although the disk has space. That is no reason to prefer another replica as
+    /// master, because all replicas hold the same messages.
     #[must_use]
-    pub fn is_at_max_size(&self) -> bool {
-        self.shared.disk_status.is_at_max_size()
+    pub fn reached_limit(&self) -> Option<StoreLimit> {
+        self.shared.disk_status.reached_limit()
+    }
+
+    /// Returns whose unread messages will stop sends, or have stopped them, as of the last disk usage check.
+    #[must_use]
+    pub fn space_holder(&self) -> Option<SpaceHolder> {
+        self.shared.disk_status.space_holder()
+    }
+
+    /// Returns a log position before which no message is unread, and the queue of the unread message there, if any.
+    /// `first_unread` gives the offset from which a queue is unread, or `None` if it is not needed. Messages that a floor
+    /// hides do not count. Blocks on I/O.
+    pub fn oldest_unread(
+        &self,
+        first_unread: impl Fn(&str, QueueId) -> Option<QueueOffset>,
+    ) -> (PhysicalOffset, Option<(Arc<str>, QueueId)>) {
+        let (log, queues) = (&self.shared.log, &self.shared.queues);
+        let (mut oldest, mut oldest_queue) = (queued_end(log), None);
+        for queue in queues.all() {
+            // Only a queue with a message before the oldest one so far can have an older one.
+            if !queue.needs_new_min(oldest) {
+                continue;
+            }
+            let range = queue.readable_range();
+            let offset = first_unread(&queue.topic, queue.id).map(|offset| offset.max(range.min));
+            let Some(offset) = offset.filter(|offset| *offset < range.max) else { continue };
+            let position = oldest_pending_position(log, queues, &queue.topic, queue.id, offset);
+            if let Some(position) = position.filter(|position| *position < oldest) {
+                (oldest, oldest_queue) = (position, Some((Arc::clone(&queue.topic), queue.id)));
+            }
+        }
+        (oldest, oldest_queue)
     }
 
     /// Returns the offset below which retention is waiting to delete the log, or `None` if no deletion is waiting. A

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use mqcontainer_admin::{
     ArchiveCondition, ArchiveFault, Finding, FindingKind, Load, PendingWork, Subject, describe_capacity, describe_lack,
-    describe_store_findings, natural_order,
+    describe_space_holder, describe_store_findings, natural_order,
 };
 use mqcontainer_broker::{Snapshot, UpstreamStatus};
 use mqcontainer_config::advice::Advice;
@@ -199,6 +199,7 @@ fn metrics_problems(snapshot: &Snapshot, subject: &Subject) -> Vec<Finding> {
     let problems = [
         snapshot.failure.as_ref().map(|failure| problem(format!("the store has failed: {failure}"))),
         describe_capacity(Some(snapshot.disk), send_refusal, &"the broker", subject.clone()),
+        snapshot.space_holder.as_ref().map(|holder| describe_space_holder(holder, &"the broker", subject.clone())),
         (!is_master && !snapshot.fulfills_role).then(|| problem("follows no master or leader".to_owned())),
         snapshot.archive.as_ref().and_then(archive_problem).map(problem),
         (is_master && in_sync < expected)

@@ -27,6 +27,8 @@ use crate::disk::{Crash, SimDisk};
 /// The wall clock time at which every test starts. It falls on a whole second.
 pub const START_MILLIS: i64 = 1_700_000_000_000;
 pub const TOPIC: &str = "T";
+/// Lets a nearly full disk delete the messages of `Broker::fill_commit_log_file`, which nobody consumes.
+pub const DELETES_UNREAD: &str = "cleanFileForciblyEnable = true";
 /// Number of turns after which `advance` assumes that the broker is in an endless loop.
 const TURNS_MAX: usize = 10_000;
 
@@ -94,6 +96,17 @@ impl Broker {
         self.delivered.truncate(usize::try_from(self.view().queue_range(TOPIC, QueueId(0)).max.0).unwrap());
     }
 
+    /// Crashes the broker and restarts it at once with other settings.
+    pub fn restart_with(&mut self, config_lines: &str) {
+        self.config = config(config_lines);
+        self.crash(Crash::Process, 0);
+    }
+
+    /// Queues an event for the next turn.
+    pub fn push_event(&mut self, event: Event) {
+        self.inputs.push(Input::Event(event));
+    }
+
     /// Runs one turn and returns its effects without executing them.
     pub fn turn_without_effects(&mut self) -> TurnEffects {
         let mut effects = TurnEffects::new(&self.config, self.view());
@@ -159,7 +172,7 @@ impl Broker {
     pub fn push_command(&mut self, command: Command) -> RequestId {
         self.requests += 1;
         let client = Client { connection: ConnectionId(1), remote: (Ipv4Addr::LOCALHOST, 1).into() };
-        self.inputs.push(Input::Event(Event::Request { id: RequestId(self.requests), client, command }));
+        self.push_event(Event::Request { id: RequestId(self.requests), client, command });
         RequestId(self.requests)
     }
 

@@ -20,7 +20,7 @@ use mqcontainer::protocol::topic_name::WHEEL_TIMER;
 use crate::disk::Crash;
 use crate::runner;
 use crate::support::rng::SeededRng;
-use broker::{Broker, START_MILLIS, TOPIC};
+use broker::{Broker, DELETES_UNREAD, START_MILLIS, TOPIC};
 
 const DAY_MILLIS: i64 = 86_400_000;
 const RECALL_CONFIG: &str = "recallMessageEnable = true\ntimerMaxDelaySec = 99999999";
@@ -149,7 +149,7 @@ fn timers_and_recalls_are_copied_before_their_file_is_deleted() {
     // The cases: the file has expired; usage is above `diskSpaceCleanForciblyRatio`; the disk is too full to accept
     // sends.
     for (downtime, used) in [(4 * DAY_MILLIS, 0.8), (0, 0.88), (0, 0.95)] {
-        let mut broker = Broker::new(0, RECALL_CONFIG);
+        let mut broker = Broker::new(0, &format!("{RECALL_CONFIG}\n{DELETES_UNREAD}"));
         let [_, early, late] =
             ["kept", "recalled early", "recalled late"].map(|body| broker.send_timer(body, 5 * DAY_MILLIS));
         broker.recall(&early);
@@ -318,8 +318,10 @@ fn a_timer_cannot_target_a_topic_that_rejects_sends() {
 /// Runs one seed and checks that, despite all faults, each timer that was not recalled is delivered exactly once and
 /// not before it is due.
 fn run(seed: u64) {
-    let (mut rng, mut broker) =
-        (SeededRng::new(seed), Broker::new(seed, &format!("{RECALL_CONFIG}\nflushDiskType = \"SYNC_FLUSH\"")));
+    let (mut rng, mut broker) = (
+        SeededRng::new(seed),
+        Broker::new(seed, &format!("{RECALL_CONFIG}\n{DELETES_UNREAD}\nflushDiskType = \"SYNC_FLUSH\"")),
+    );
     let mut waiting = BTreeMap::new();
     for step in 0..150 {
         let millis = 1 + rng.below(6_000).cast_signed();

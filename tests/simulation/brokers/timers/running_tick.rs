@@ -8,7 +8,7 @@ use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::protocol::topic_name::TIMER_PROGRESS;
 
 use super::RECALL_CONFIG;
-use super::broker::{Broker, START_MILLIS, TOPIC};
+use super::broker::{Broker, DELETES_UNREAD, START_MILLIS, TOPIC};
 use crate::disk::Crash;
 
 #[test]
@@ -63,7 +63,7 @@ fn neither_a_recall_nor_its_timer_delays_other_timers() {
 /// The recall must stay until its tick is delivered, so nothing can be copied out of its file meanwhile.
 #[test]
 fn the_broker_is_idle_while_retention_waits_for_a_recall_of_a_running_tick() {
-    let mut broker = Broker::new(0, RECALL_CONFIG);
+    let mut broker = Broker::new(0, &format!("{RECALL_CONFIG}\n{DELETES_UNREAD}"));
     let handle = broker.send_timer("recalled", 5_600);
     assert_eq!(broker.recall(&handle).code, 0);
     broker.send_timer("kept", 5_900);

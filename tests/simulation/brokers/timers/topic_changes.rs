@@ -23,8 +23,8 @@ use crate::support::rng::SeededRng;
 const SEEDS: u64 = 10;
 const TOPIC: &str = "changing";
 const QUEUES_MAX: u64 = 4;
-const CONFIG_LINES: &str =
-    "flushDiskType = \"SYNC_FLUSH\"\ntransactionCheckInterval = 2000\ntransactionCheckMax = 100000";
+const CONFIG_LINES: &str = "flushDiskType = \"SYNC_FLUSH\"\ntransactionCheckInterval = 2000\ntransactionCheckMax = 100000\n\
+    cleanFileForciblyEnable = true";
 
 struct World {
     seed: u64,

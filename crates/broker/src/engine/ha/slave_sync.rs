@@ -85,6 +85,7 @@ impl Core {
                     self.consumer_state.promoted = promotion.as_ref().into();
                     self.responses.metadata_writes.request_write(offsets_file);
                 }
+                self.ha.condition.has_fetched_offsets = true;
                 let is_adopted = !self.consumer_state.offsets.is_ahead_in_log_of(&offsets);
                 run_or_offload_drop(self.consumer_state.offsets.sync_from_master(*offsets), actions);
                 (Table::ConsumerOffsets, offsets_file, is_adopted)

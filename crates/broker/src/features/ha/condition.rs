@@ -27,6 +27,8 @@ pub(crate) struct ConditionState {
     pub(crate) requested_tables: BTreeSet<MetadataFile>,
     /// The files whose content has arrived, but is not on disk yet. The next start would still have to fetch it.
     pub(crate) unsaved_tables: BTreeSet<MetadataFile>,
+    /// Whether a master has sent its consumer offsets since this replica started.
+    pub(crate) has_fetched_offsets: bool,
     /// The start of the log when this replica was last a slave.
     pub(crate) log_start_as_slave: PhysicalOffset,
     /// Since when this master has lacked files that it has deleted itself.

@@ -69,7 +69,7 @@ impl<'c> LiteGroup<'c> {
     }
 
     /// Returns whether the group's clients receive all lite topics without subscribing to them by name.
-    pub(super) fn is_wildcard(&self) -> bool {
+    pub(crate) fn is_wildcard(&self) -> bool {
         self.config.attributes.contains_key("lite.sub.wildcard")
     }
 }

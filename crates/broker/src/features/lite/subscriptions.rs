@@ -86,6 +86,11 @@ fn is_wildcard(queue: &str) -> bool {
 }
 
 impl Subscriptions {
+    /// Iterates over the queue and the group of each subscription.
+    pub(crate) fn queues_with_groups(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<str>)> {
+        self.by_queue.keys().map(|(queue, consumer)| (queue, &consumer.group))
+    }
+
     /// Returns the number of subscriptions of all clients.
     pub(super) fn len(&self) -> usize {
         self.by_queue.len()

@@ -2,7 +2,7 @@
 //!
 //! In every cleaning interval, a *sweep* searches the floor of each topic that has a limit or archived messages.
 //! A purge is one such search with the limits of its request. The handler appends what a search has found, and tells the
-//! store which topics to archive (`rules.rs`).
+//! store which topics to archive (`rules.rs`). `unread.rs` decides what forced cleaning must keep.
 //!
 //! Invariants:
 //! - A sweep's result is dropped if the topic's limits were changed while it ran.
@@ -12,6 +12,7 @@
 pub(crate) mod rules;
 #[cfg(test)]
 mod tests;
+pub(crate) mod unread;
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;

@@ -32,12 +32,16 @@ impl RetentionRules {
         self.attributes.ptr_eq(metadata.topics.with_retention()) && self.settings == config.retention_settings()
     }
 
-    fn limits(&self, topic: &str) -> TopicRetention {
-        let is_excluded = topic_name::is_system(topic)
+    /// Returns whether a topic can have limits of its own, and be purged.
+    pub(super) fn may_have_floor(&self, topic: &str) -> bool {
+        !(topic_name::is_system(topic)
             || topic_name::is_lmq(topic)
             || topic_name::is_retry(topic)
-            || self.system_topics.iter().any(|system| **system == *topic);
-        if is_excluded {
+            || self.system_topics.iter().any(|system| **system == *topic))
+    }
+
+    fn limits(&self, topic: &str) -> TopicRetention {
+        if !self.may_have_floor(topic) {
             return TopicRetention::default();
         }
         let own = self.attributes.get(topic).copied().unwrap_or_default();

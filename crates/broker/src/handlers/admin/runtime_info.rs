@@ -89,6 +89,9 @@ fn add_own_keys(ha: &HaState, context: &BrokerContext, status: &OwnStatus<'_>, t
     }
     table.insert(runtime_key::CONDITION, serde_json::json!(ha.condition(context)));
     table.insert(runtime_key::DISK_STATE, serde_json::json!(context.disk_state()));
+    if let Some(holder) = context.view.space_holder() {
+        table.insert(runtime_key::SPACE_HOLDER, serde_json::json!(holder));
+    }
     table.insert(runtime_key::SEND_REFUSAL, status.send_refusal.unwrap_or_default());
     table.insert(runtime_key::CHECKS_FORWARDED_CALLER, true);
     table.insert(runtime_key::LIMITS_GROUPS, true);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use mqcontainer_config::Role;
 use mqcontainer_protocol::body::condition::Impairment;
-use mqcontainer_protocol::body::disk::DiskState;
+use mqcontainer_protocol::body::disk::{DiskState, SpaceHolder};
 use mqcontainer_protocol::body::findings::StoreFindings;
 use mqcontainer_protocol::body::heartbeat::{ConsumeType, MessageModel};
 use mqcontainer_protocol::delivery_limit::DeliveryLimit;
@@ -62,6 +62,8 @@ pub struct Snapshot {
     pub send_refusal: Option<String>,
     /// `mqcontainer_disk_level`
     pub disk: DiskState,
+    /// `mqcontainer_store_held_bytes`
+    pub space_holder: Option<SpaceHolder>,
     /// Number of topics and topic-group pairs without their own series, which are summed under `(others)`.
     pub aggregated_series_count: usize,
     /// Number of topics, including system topics.

@@ -102,7 +102,9 @@ pub(super) fn check(brokers: &[BrokerFacts], report: &mut Diagnosis) {
 fn describe_difference(replicas: &[BrokerFacts], key: &str) -> Option<String> {
     let mut by_value: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for replica in replicas {
-        let Some(value) = replica.config.get(key) else { continue };
+        // Leaving this key unset has a meaning of its own.
+        let unset = (key == "cleanFileForciblyEnable" && !replica.config.is_empty()).then_some("");
+        let Some(value) = replica.config.get(key).map(String::as_str).or(unset) else { continue };
         // The order of a list of peers has no effect.
         let items: BTreeSet<&str> = value.split(';').map(str::trim).filter(|item| !item.is_empty()).collect();
         by_value.entry(Vec::from_iter(items).join(";")).or_default().push(&replica.broker.address);

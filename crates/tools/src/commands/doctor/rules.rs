@@ -36,7 +36,7 @@ pub(in crate::commands) fn diagnose(facts: &Facts) -> Diagnosis {
             }
             FindingKind::Warning if finding.is_disk_warning => (
                 Check::Disk,
-                "Add space or lower fileReservedTime. A nearly full disk makes the broker delete unexpired messages.",
+                "Add space or lower fileReservedTime. A nearly full disk deletes unexpired messages or refuses sends.",
             ),
             FindingKind::Warning => (Check::Warnings, "Correct this, or use --skip warnings if it is intended."),
             FindingKind::NotChecked => {

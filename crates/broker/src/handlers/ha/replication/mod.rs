@@ -18,7 +18,7 @@ use mqcontainer_protocol::ids::{BrokerId, Millis, PhysicalOffset};
 use mqcontainer_replication::ack::{self, ReplicaCounts};
 use mqcontainer_replication::progress::FollowerIdentity;
 use mqcontainer_replication::sender::LogState;
-use mqcontainer_store::Store;
+use mqcontainer_store::{Store, StoreLimit};
 
 use super::dledger::dledger_member_id;
 use super::dledger::standby::is_standby;
@@ -69,8 +69,11 @@ impl HaState {
             Some("it has no lease from the Controller, or is handing over its role")
         } else if store_failure.is_some() {
             Some("its store has failed")
-        } else if context.view.is_at_max_size() {
-            Some("its store has reached limits.max_store_size")
+        } else if let Some(limit) = context.view.reached_limit() {
+            Some(match limit {
+                StoreLimit::MaxSize => "its store has reached limits.max_store_size",
+                StoreLimit::Share => "unread messages have filled its share of the disk",
+            })
         } else if !context.view.has_disk_space() {
             Some("its disk is full")
         } else if self.required_durability(context, wait_store_ok).is_err() || self.lacks_replicas_for_sends(context) {
