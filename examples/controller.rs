@@ -96,7 +96,7 @@ impl Node {
              [controller]\ncontrollerDLegerPeers = \"{peers}\"\ncontrollerDLegerSelfId = \"n{number}\"\n\
              controllerStorePath = \"{dir}/controller\"\n\
              {broker}brokerIP1 = \"127.0.0.1\"\nstorePathRootDir = \"{dir}/store\"\nmappedFileSizeCommitLog = \"16MiB\"\n\
-             enableControllerMode = true\ncontrollerAddr = \"{controllers}\"\nallAckInSyncStateSet = true\nslaveReadEnable = true\n",
+             enableControllerMode = true\ncontrollerAddr = \"{controllers}\"\nslaveReadEnable = true\n",
             names = join_all(|node| local_address(node.namesrv)),
             peers = join_all(|node| format!("n{}-{}", node.number, local_address(node.controller))),
             controllers = join_all(|node| local_address(node.controller)),

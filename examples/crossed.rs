@@ -104,8 +104,8 @@ fn configuration(dir: &Path, namesrv: u16, ports: &mut Ports, master: &str, slav
     format!(
         "[container]\nlistenPort = {port}\nbindAddress = \"127.0.0.1\"\nnamesrvAddr = \"127.0.0.1:{namesrv}\"\n\
          [defaults]\nbrokerIP1 = \"127.0.0.1\"\nmappedFileSizeCommitLog = \"16MiB\"\n\
-         storePathRootDir = \"{dir}/${{brokerName}}-${{brokerId}}\"\ntotalReplicas = 2\ninSyncReplicas = 2\n\
-         minInSyncReplicas = 1\nenableAutoInSyncReplicas = true\nenableSlaveActingMaster = true\n\
+         storePathRootDir = \"{dir}/${{brokerName}}-${{brokerId}}\"\ntotalReplicas = 2\n\
+         enableAutoInSyncReplicas = true\nenableSlaveActingMaster = true\n\
          {master}brokerRole = \"SYNC_MASTER\"\n\
          {slave}brokerRole = \"SLAVE\"\nbrokerId = 1\nslaveReadEnable = true\n",
         port = ports.take(),

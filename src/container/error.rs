@@ -44,7 +44,7 @@ pub enum StartError {
 /// The reason why a broker may not use its configured store directory.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreDirError {
-    /// The directory belongs to another broker.
+    /// The directory belongs to another broker, or to another HA mode.
     #[error(transparent)]
     Foreign(mqcontainer_store::Error),
     /// The store's commit log is not at the configured location, or its end is missing.

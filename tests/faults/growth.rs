@@ -101,7 +101,7 @@ impl Growth {
         match self.from {
             Mode::MasterSlave => {
                 file.remove("controller");
-                for key in ["enableControllerMode", "allAckInSyncStateSet", "enableDLegerCommitLog"] {
+                for key in ["enableControllerMode", "enableDLegerCommitLog"] {
                     file.remove(&format!("defaults.{key}"));
                 }
                 file.edit("defaults.master = 'a'");

@@ -25,7 +25,7 @@
 //! Invariants:
 //! - Only the actor task changes the state.
 //! - Every request that is not one-way gets exactly one response. The response is not sent before the result is as
-//!   durable as the flush mode promises, unless the wait times out or the producer has set `WAIT=false`.
+//!   durable as the flush mode promises, unless the wait times out.
 //! - No message is delivered before the store has confirmed it, that is, made it readable
 //!   (`store/commit_log/flush.rs`).
 //!

@@ -122,6 +122,7 @@ impl Broker {
         self.update_constraints.clone_from(&running.update_constraints);
         self.listed_replicas.clone_from(&running.listed_replicas);
         self.listed_learners.clone_from(&running.listed_learners);
+        self.has_implied_mode = running.has_implied_mode;
         self.inherit_peer_history(running);
         for change in changes {
             let problem = match change.key {

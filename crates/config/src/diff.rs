@@ -19,6 +19,7 @@ use super::rules::check_broker;
 use super::update::is_reloadable;
 use super::values::{Value, Values};
 
+const DLEDGER_KEY: &str = "enableDLegerCommitLog";
 const QUOTA_PREFIX: &str = "quota.";
 const WEIGHT_KEYS: [&str; 2] = ["limits.cpu_weight", "limits.io_weight"];
 
@@ -181,6 +182,12 @@ impl Broker {
             let [from, to] = [self, file].map(|broker| broker.ports.main.to_string());
             changes.push(KeyChange { key: "listenPort", from, to, is_live: false, risk: None });
         }
+        // A broker whose store refuses the implied mode must start again once the file names that mode.
+        let keeps_mode = self.dledger.is_some() == file.dledger.is_some();
+        if self.has_implied_mode && keeps_mode && file.values.is_set(DLEDGER_KEY) && !file.has_implied_mode {
+            let (from, to) = (String::new(), file.dledger.is_some().to_string());
+            changes.push(KeyChange { key: DLEDGER_KEY, from, to, is_live: true, risk: None });
+        }
         // UPDATE_BROKER_CONFIG saves its changes in this file.
         let [from, to] = [self, file]
             .map(|broker| broker.unshared_conf_file().map_or_else(String::new, |path| path.display().to_string()));
@@ -207,6 +214,7 @@ impl Broker {
         new.peer_history.from_file.extend(&file.peer_history.from_file);
         new.listed_replicas.clone_from(&file.listed_replicas);
         new.listed_learners.clone_from(&file.listed_learners);
+        new.has_implied_mode = file.has_implied_mode;
         new.is_only_broker = file.is_only_broker;
         new.update_constraints.shares_file = file.update_constraints.shares_file;
         errors.into_result(Some(new))

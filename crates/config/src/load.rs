@@ -232,7 +232,8 @@ pub(super) fn build(
             let listed_replicas = listed().map(|it| it.address.clone()).collect();
             let learners = listed().filter(|it| it.is_async_learner || is_learner(it.host_id));
             let listed_learners = learners.map(|it| it.address.clone()).collect();
-            Some(Broker { listed_replicas, listed_learners, is_standalone, is_only_broker, ..broker })
+            let has_implied_mode = document.implied_modes.contains(&broker.identity.name);
+            Some(Broker { listed_replicas, listed_learners, has_implied_mode, is_standalone, is_only_broker, ..broker })
         })
         .collect();
     let (container, namesrv) = process?;

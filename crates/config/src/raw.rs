@@ -132,6 +132,8 @@ pub struct Document {
     pub(crate) listed_hosts: Vec<mqcontainer_protocol::body::hosts::ListedHost>,
     /// The replicas that a cluster file places on the other hosts, by broker name.
     pub(crate) listed_replicas: std::collections::BTreeMap<String, Vec<ListedReplica>>,
+    /// The brokers for which a cluster file names no HA mode.
+    pub(crate) implied_modes: std::collections::BTreeSet<String>,
     /// `[container]`.
     pub container: Option<RawTable>,
     /// `[http]`.

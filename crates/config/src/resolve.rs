@@ -354,6 +354,21 @@ pub(crate) fn broker_default(key: &str, broker: &Values, host_env: &HostEnv) -> 
         "storePathCommitLog" => Some(Value::Path(broker.path("storePathRootDir").join("commitlog"))),
         "storePathBrokerIdentity" => Some(Value::Path(broker.path("storePathRootDir").join("brokerIdentity"))),
         "storePathEpochFile" => Some(Value::Path(broker.path("storePathRootDir").join("epochFileCheckpoint"))),
+        "totalReplicas" => Some(Value::Int(replicas_of_role(broker))),
+        "inSyncReplicas" => Some(Value::Int(default_in_sync_replicas(broker))),
+        // In Controller mode, it follows the size of the group at run time (`Broker::min_sync_state_set`).
+        "minInSyncReplicas" => (!broker.bool("enableControllerMode")).then_some(Value::Int(1)),
         _ => access::computed_default(key, host_env).or_else(|| address_server::computed_default(key, host_env)),
     }
+}
+
+/// A SYNC_MASTER waits for a slave, unless `totalReplicas` says that it has none.
+pub(crate) fn default_in_sync_replicas(broker: &Values) -> i64 {
+    replicas_of_role(broker).min(broker.number("totalReplicas"))
+}
+
+/// Returns the number of replicas that `brokerRole` implies. With elections, that key is ignored.
+fn replicas_of_role(broker: &Values) -> i64 {
+    let is_elected = broker.bool("enableControllerMode") || broker.bool("enableDLegerCommitLog");
+    if broker.text("brokerRole") == "SYNC_MASTER" && !is_elected { 2 } else { 1 }
 }

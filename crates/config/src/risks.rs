@@ -111,6 +111,9 @@ pub(super) fn risk_of(key: &str, from: Option<&Value>, to: Option<&Value>) -> Op
     let has_more = |one: &[String], other: &[String]| one.iter().any(|entry| !other.contains(entry));
     let is_risky = match (when, from, to) {
         (When::Lowered, Some(Value::Int(from)), Some(Value::Int(to))) => to < from,
+        // The replica counts have derived defaults, which are 1 or 2.
+        (When::Lowered, None, Some(Value::Int(to))) => *to < 2,
+        (When::Lowered, Some(Value::Int(from)), None) => *from > 1,
         (When::LimitLowered, Some(Value::Int(from)), Some(Value::Int(to))) => *to != 0 && (*from == 0 || to < from),
         (When::Raised, Some(Value::Int(from)), Some(Value::Int(to))) => to > from,
         (When::GainsBit, Some(Value::Int(from)), Some(Value::Int(to))) => to & !from != 0,

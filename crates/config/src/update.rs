@@ -19,8 +19,9 @@ use super::java_server::NO_FILE;
 use super::keys::{Key, Kind, Section};
 use super::properties::{read_properties, with_value};
 use super::raw::RawEntry;
+use super::resolve::default_in_sync_replicas;
 use super::rules::{check_broker, wildcard_address_error, wildcard_address_keys};
-use super::values::{Entry, Values};
+use super::values::{Entry, Value, Values};
 
 /// Keys that can never be changed at run time (Java: `AdminBrokerProcessor.initConfigBlackList` and its counterparts in
 /// the other servers).
@@ -55,13 +56,24 @@ pub(super) fn refuse_new_wildcard_addresses(values: &Values, changes: &[Change],
     errors.0.extend(keys.map(|key| wildcard_address_error(values, key)));
 }
 
+/// Restores the default of `inSyncReplicas` if `changes` give a slave to a master that has had none.
+fn wait_for_first_slave(values: &mut Values, changes: &[Change]) {
+    const KEY: &str = "inSyncReplicas";
+    let gains_slave = changes.iter().any(|change| change.key == "totalReplicas" && change.from == "1");
+    if gains_slave && !values.is_set(KEY) && changes.iter().all(|change| change.key != KEY) {
+        let value = Value::Int(default_in_sync_replicas(values));
+        values.entries.insert(KEY, Entry { value, location: None });
+    }
+}
+
 impl Broker {
     /// Applies the properties in `text` and returns the updated options and the values that changed.
     ///
     /// # Errors
     /// Returns the problems that were found in the request. In that case nothing changes.
     pub fn update(&self, text: &str) -> Result<(Broker, Vec<Change>), Errors> {
-        let (values, mut changes) = update_values(&self.values, text, self.unshared_conf_file())?;
+        let (mut values, mut changes) = update_values(&self.values, text, self.unshared_conf_file())?;
+        wait_for_first_slave(&mut values, &changes);
         let mut errors = Errors::default();
         check_broker(&values, &mut errors);
         refuse_new_wildcard_addresses(&values, &changes, &mut errors);

@@ -123,6 +123,10 @@ impl Values {
         }
     }
 
+    pub(crate) fn optional_number<T: TryFrom<i64>>(&self, key: &str) -> Option<T> {
+        self.entries.contains_key(key).then(|| self.number(key))
+    }
+
     pub fn duration(&self, key: &str) -> Duration {
         let Some(Kind::Time { unit, .. }) = self.section.key(key).map(|key| key.kind) else {
             panic!("{key} of {} is not a time", self.section.title());

@@ -30,8 +30,8 @@ pub struct NotEnoughReplicas {
 
 /// Returns the number of followers (slaves) that must acknowledge a message, or 0 if the producer need not wait.
 ///
-/// `wait_store_ok` is the producer's `WAIT` message property. `replica_counts` is `None` if
-/// `enableSlaveActingMaster` is off. As in Java, no message is then rejected for a lack of replicas.
+/// `replica_counts` is `None` if `enableSlaveActingMaster` is off. As in Java, no message is then rejected for a lack of
+/// replicas.
 ///
 /// # Errors
 /// Returns [`NotEnoughReplicas`] if the message must not be stored.
@@ -39,9 +39,8 @@ pub fn required_slave_acks(
     role: Role,
     options: &Replication,
     replica_counts: Option<ReplicaCounts>,
-    wait_store_ok: bool,
 ) -> Result<usize, NotEnoughReplicas> {
-    if role != Role::SyncMaster || !wait_store_ok {
+    if role != Role::SyncMaster {
         return Ok(0);
     }
     let configured_replicas = options.in_sync as usize;
@@ -86,7 +85,7 @@ mod tests {
     /// `expected` is the number of acknowledgements, or the error's (replicas in sync, replicas needed).
     fn check(options: &Replication, group: Option<(usize, usize)>, expected: Result<usize, (usize, usize)>) {
         let counts = group.map(|(alive, in_sync)| ReplicaCounts { alive, in_sync });
-        let actual = required_slave_acks(Role::SyncMaster, options, counts, true);
+        let actual = required_slave_acks(Role::SyncMaster, options, counts);
         assert_eq!(
             actual,
             expected.map_err(|(in_sync, needed)| NotEnoughReplicas { in_sync, needed }),
@@ -112,11 +111,10 @@ mod tests {
     }
 
     #[test]
-    fn no_acks_are_needed_for_an_async_master_or_without_wait() {
+    fn no_acks_are_needed_for_an_async_master_or_a_slave() {
         let group = Some(ReplicaCounts { alive: 1, in_sync: 0 });
         let options = options(3, 1, false);
-        assert_eq!(required_slave_acks(Role::AsyncMaster, &options, group, true), Ok(0));
-        assert_eq!(required_slave_acks(Role::Slave, &options, group, true), Ok(0));
-        assert_eq!(required_slave_acks(Role::SyncMaster, &options, group, false), Ok(0));
+        assert_eq!(required_slave_acks(Role::AsyncMaster, &options, group), Ok(0));
+        assert_eq!(required_slave_acks(Role::Slave, &options, group), Ok(0));
     }
 }

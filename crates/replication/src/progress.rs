@@ -156,6 +156,14 @@ impl Progress {
         non_learners.in_sync_count(end, gap_max)
     }
 
+    /// Returns the number of connected learners. One that reconnects counts once.
+    #[must_use]
+    pub fn learner_count(&self) -> usize {
+        let replicas = self.sessions.values().map(|session| session.replica);
+        let learners = replicas.filter(|replica| matches!(replica, FollowerIdentity::Learner(_)));
+        std::collections::BTreeSet::from_iter(learners).len()
+    }
+
     /// Returns the number of followers that are less than `gap_max` bytes behind `end` (Java: `inSyncSlaveNums`).
     #[must_use]
     pub fn in_sync_count(&self, end: PhysicalOffset, gap_max: i64) -> usize {

@@ -64,12 +64,8 @@ impl EscapeMessage {
         let is_dead_letter = retry_topic.is_some();
         topic = retry_topic.unwrap_or(topic);
         // This broker treats the message as delivered once the other master responds, so it must be safely stored by
-        // then. Removing the property `WAIT=false` makes that master wait for its usual flush and replication. The
-        // exception is a message that a consumer sent back (a dead letter or a delayed retry), because the response to
-        // a send-back waits for neither the flush nor replication.
-        if !is_dead_letter && *message.topic != *topic_name::SCHEDULE {
-            properties::remove(&mut properties, key::WAIT_STORE_MSG_OK);
-        }
+        // then. A Java master would not wait for that with `WAIT=false`.
+        properties::remove(&mut properties, key::WAIT_STORE_MSG_OK);
         let default_producer_group = || format!("InnerProducerGroup_{}_{}", identity.name, identity.id);
         let producer_group =
             properties::get(&properties, key::PRODUCER_GROUP).map_or_else(default_producer_group, str::to_owned);

@@ -354,7 +354,7 @@ impl Reloader {
         let replicas_elsewhere = None;
         let broker = match live_state(status).await {
             // A master that serves clients keeps its duty, so that its restart still needs a handover.
-            Some(LiveState { config, duty, report, voters, .. })
+            Some(LiveState { config, duty, report, voters, replicas_needed, .. })
                 if !is_unproven || duty != Duty::Replica && status.state.is_ready() =>
             {
                 RunningBroker {
@@ -362,6 +362,7 @@ impl Reloader {
                     condition: Condition::Serving(duty),
                     report,
                     voters,
+                    replicas_needed,
                     is_ready,
                     replicas_elsewhere,
                 }
@@ -375,6 +376,7 @@ impl Reloader {
                     State::Starting { .. } | State::Failed { .. } => Condition::Down,
                 };
                 RunningBroker {
+                    replicas_needed: mqcontainer_broker::replicas_needed(&last_config),
                     config: last_config,
                     condition,
                     report: Default::default(),

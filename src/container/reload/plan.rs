@@ -33,6 +33,8 @@ pub(super) struct RunningBroker {
     pub report: condition::Condition,
     /// The voters of the broker's DLedger group.
     pub voters: Option<BTreeSet<MemberId>>,
+    /// The fewest replicas with which the broker, as a master outside DLedger mode, acknowledges a send.
+    pub replicas_needed: usize,
     pub is_ready: bool,
     /// The registered replicas of this name in other containers, or `None` if they are unknown.
     pub replicas_elsewhere: Option<Vec<Replica>>,

@@ -40,12 +40,12 @@ impl RunningBroker {
         let local_master = here.iter().copied().chain([self]).find(|broker| broker.is_master());
         let remote_master = self.elsewhere().find(|replica| replica.broker.is_master());
         let needed = match (local_master, remote_master) {
-            (Some(master), _) => replicas_needed(&master.config),
+            (Some(master), _) => master.replicas_needed,
             (None, Some(Replica { replicas_needed: Some(needed), .. })) => *needed,
             (None, Some(Replica { condition: None, .. })) => return StopVerdict::Unknown,
             (None, None) if self.replicas_elsewhere.is_none() => return StopVerdict::Unknown,
             // Java and older releases do not report the number, but replicas usually have the same settings.
-            (None, _) => replicas_needed(&self.config),
+            (None, _) => self.replicas_needed,
         };
         if needed <= 1 && !self.is_master() {
             return StopVerdict::Continues;
@@ -75,7 +75,7 @@ impl RunningBroker {
     pub(super) fn sends_under(&self, new: &Broker, file: &[Broker]) -> StopVerdict {
         let needed = replicas_needed(new);
         let may_wait = new.controller_mode.is_some() || new.role == Role::SyncMaster;
-        if !may_wait || needed <= replicas_needed(&self.config) {
+        if !may_wait || needed <= self.replicas_needed {
             return StopVerdict::Continues;
         }
         let here = file.iter().filter(|other| other.identity.name == new.identity.name && !is_async_learner(other));

@@ -29,6 +29,7 @@ fn running(config: &Config, conditions: &[Condition]) -> Vec<RunningBroker> {
     assert_eq!(config.brokers.len(), conditions.len());
     let brokers = config.brokers.iter().cloned().map(Arc::new).zip(conditions);
     let running = |(config, condition): (Arc<Broker>, &Condition)| RunningBroker {
+        replicas_needed: mqcontainer_broker::replicas_needed(&config),
         config,
         condition: *condition,
         report: Report::default(),
@@ -133,9 +134,9 @@ fn a_change_needs_a_confirmation_only_in_its_risky_direction() {
         ("enableRetryTopicV2 = true", ""),
         ("", "retrieveMessageFromPopRetryTopicV1 = false"),
         ("enableLmq = true\nenableMultiDispatch = true", "enableLmq = true"),
-        ("flushDiskType = \"SYNC_FLUSH\"", ""),
-        ("brokerRole = \"SYNC_MASTER\"", ""),
-        ("allAckInSyncStateSet = true", ""),
+        ("", "flushDiskType = \"ASYNC_FLUSH\""),
+        ("brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 1", ""),
+        ("", "allAckInSyncStateSet = false"),
         ("totalReplicas = 2\ninSyncReplicas = 2", "totalReplicas = 2"),
         ("totalReplicas = 2\ninSyncReplicas = 2\nminInSyncReplicas = 2", "totalReplicas = 2\ninSyncReplicas = 2"),
         ("", "enableAutoInSyncReplicas = true"),
@@ -180,8 +181,8 @@ fn a_removal_says_if_it_takes_the_last_replica_or_one_that_sends_need() {
         let master = broker("a", 7000, &format!("brokerRole = 'SYNC_MASTER'\ntotalReplicas = 2\n{keys}"));
         plan_lines(&(master.clone() + &slave), &[LONE_MASTER, REPLICA], &master).concat()
     };
-    assert!(removal_of_slave("").ends_with("its store stays in /s/slave]"));
-    assert!(removal_of_slave("inSyncReplicas = 2").contains("sends fail without this one"));
+    assert!(removal_of_slave("inSyncReplicas = 1").ends_with("its store stays in /s/slave]"));
+    assert!(removal_of_slave("").contains("sends fail without this one"));
 
     let process = load(&(slave + &other));
     let mut brokers = running(&process, &[REPLICA, LONE_MASTER]);
@@ -220,8 +221,8 @@ fn only_replicas_that_are_known_to_be_in_sync_count() {
         ["sends fail", "could not be checked"].into_iter().find(|text| plan.contains(text))
     };
     let other = broker("other", 7090, "");
-    let master = broker("a", 7000, SYNC_MASTER);
-    let raised = format!("{master}inSyncReplicas = 2");
+    let raised = broker("a", 7000, SYNC_MASTER);
+    let master = format!("{raised}inSyncReplicas = 1\n");
     let healthy = Report::default();
     for (condition, expected) in [
         (Some(healthy), None),
@@ -428,8 +429,8 @@ fn defaults_are_adopted_last_and_show_their_risks() {
 
 #[test]
 fn a_master_requires_more_replicas_only_after_their_addition() {
-    let old = broker("a", 7000, SYNC_MASTER);
-    let new = format!("{old}inSyncReplicas = 2\n{}", slave(1, ""));
+    let old = broker("a", 7000, SYNC_MASTER) + "inSyncReplicas = 1\n";
+    let new = broker("a", 7000, SYNC_MASTER) + &slave(1, "");
     let process = load(&old);
     let steps = plan(&process, &running(&process, &[LONE_MASTER]), &load(&new)).unwrap().steps;
     assert_eq!(steps.iter().map(|step| step.requires_replicas).collect::<Vec<_>>(), [false, true]);

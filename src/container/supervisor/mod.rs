@@ -18,6 +18,7 @@
 //! - The table's lock is held only to read or change the table, never while waiting for a broker.
 
 pub(super) mod display_name;
+mod implied_mode;
 pub(super) mod lifecycle;
 mod own_address;
 mod ports;

@@ -20,6 +20,7 @@ use mqcontainer_store::owner::{self, may_open, read_marker};
 use mqcontainer_store::{ShortLog, check_log_not_missing};
 use parking_lot::Mutex;
 
+use super::implied_mode::check_implied_mode;
 use crate::container::error::StoreDirError;
 
 /// Maximum number of subdirectories inspected in one directory.
@@ -41,6 +42,7 @@ pub fn check_store_dirs(config: &Config, disk: &dyn Disk) -> Vec<StoreDirError> 
         let store = &broker.store;
         // The store's `owner` marker must not name another broker.
         problems.extend(owner::check(disk, store, &StoreOwner::of(broker)).err().map(StoreDirError::Foreign));
+        problems.extend(check_implied_mode(disk, broker).err().map(StoreDirError::Foreign));
         // The commit log must exist if other files refer to it, unless the broker is about to replicate it from
         // scratch.
         if !needs_resync(disk, broker) {

@@ -9,7 +9,7 @@ use mqcontainer::broker::{ReplicaRole, ReplicaStatus};
 use mqcontainer::env::Env;
 use mqcontainer::protocol::body::epochs::EpochEntryCache;
 use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::command::{Command, FLAG_ONEWAY};
 use mqcontainer::protocol::record::{BodyCrc, records};
 use mqcontainer::protocol::{json, message_id};
 use serde_json::Value;
@@ -17,6 +17,7 @@ use tempfile::TempDir;
 
 use crate::support::child::Child;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
+use crate::support::raw_connection::RawConnection;
 use crate::support::requests::command;
 use crate::support::{
     DEADLINE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, member_tables,
@@ -45,10 +46,8 @@ pub fn replica_table(dir: &Path, number: usize, extra_config: &str) -> String {
 }
 
 fn replica_tables(dir: &Path, controller: u16, count: usize, extra_config: &str) -> String {
-    let extra_config = format!(
-        "enableControllerMode = true\ncontrollerAddr = \"127.0.0.1:{controller}\"\nallAckInSyncStateSet = \
-         true\n{extra_config}"
-    );
+    let extra_config =
+        format!("enableControllerMode = true\ncontrollerAddr = \"127.0.0.1:{controller}\"\n{extra_config}");
     (0..count).map(|number| replica_table(dir, number, &extra_config)).collect()
 }
 
@@ -418,6 +417,32 @@ async fn a_send_back_is_acknowledged_only_when_the_sync_state_set_has_it() -> Te
     Ok(())
 }
 
+/// No key says how many replicas the group has, or how many must have a message.
+#[apply(simulated_test!)]
+async fn a_master_continues_alone_only_in_a_group_of_two() -> TestResult<()> {
+    // The last of the replicas gets the extra line.
+    for (count, last_line, in_sync, expected) in [
+        (2, "", 2, response::SUCCESS),
+        (3, "asyncLearner = true\n", 2, response::SUCCESS),
+        (3, "", 3, response::SYSTEM_ERROR),
+    ] {
+        let running = start(tempfile::tempdir()?, |dir| group_tables(dir, count, SLOW_SLAVES) + last_line).await?;
+        let has_set = |size: usize| {
+            move |(.., status): &ReplicaInfo| status.role == ReplicaRole::Master && status.sync_state_set.len() == size
+        };
+        let (peer, (master, address, _)) = (TestClient::new(), find_replica(&running, has_set(in_sync)).await);
+        send(&running, "replicated").await;
+        for slave in (0..i64::try_from(in_sync)?).filter(|number| *number != master) {
+            assert_eq!(peer.remove_broker_id(&running.admin, "g", slave).await?.code, response::SUCCESS);
+        }
+        find_replica(&running, has_set(1)).await;
+        let response = peer.call_any_code(&address, send_command(TOPIC, None, "alone".into())).await?;
+        assert_eq!(response.code, expected, "{count} replicas {last_line}: {:?}", response.remark);
+        running.stop().await;
+    }
+    Ok(())
+}
+
 /// A hung slave holds back the confirm offset, so another slave replicates a backlog that it cannot dispatch. That
 /// slave is then promoted, and only as the new master can it advance the confirm offset over the backlog. A promotion
 /// that waited for the backlog to be dispatched would therefore never finish.
@@ -428,12 +453,14 @@ async fn a_slave_promoted_with_an_undispatched_backlog_continues_its_queue_offse
     let (_, new_master, _) = find_replica(&running, |found| found.0 == 2).await;
     let visible_max_offset = peer.offset(&old_master, request::GET_MAX_OFFSET, TOPIC).await?;
     faults.set_stuck(true);
+    // No send is acknowledged while the slave hangs.
+    let one_way_send = Command { flag: FLAG_ONEWAY, ..send_command(TOPIC, None, "backlog".into()) };
+    let mut producer = RawConnection::connect(&old_master).await?;
     for _ in 0..BACKLOG {
-        peer.call(&old_master, send_command(TOPIC, Some("WAIT\u{1}false\u{2}"), "backlog".into())).await?;
+        let end = epochs(&old_master).await?.max_offset;
+        producer.write(&one_way_send, 1).await?;
+        until("the slave has the message", || async { epochs(&new_master).await.unwrap().max_offset > end }).await;
     }
-    let end = epochs(&old_master).await?.max_offset;
-    until("the slave has replicated the backlog", || async { epochs(&new_master).await.unwrap().max_offset >= end })
-        .await;
     assert_eq!(peer.offset(&new_master, request::GET_MAX_OFFSET, TOPIC).await?, visible_max_offset);
 
     elect_without_waiting(&running, 2).await?;

@@ -207,7 +207,8 @@ async fn a_hung_disk_does_not_block_brokers_on_other_disks() -> TestResult<()> {
     let (ports, dir) = ([(); 4].map(|()| free_port()), tempfile::tempdir()?);
     let hung_dir = dir.path().join("hung");
     let table_on_hung_disk = |(name, port): (&str, u16)| {
-        format!("{}storePathRootDir = \"{}/{name}\"\n", broker_table(name, port), hung_dir.display())
+        let store = hung_dir.join(name);
+        format!("{}storePathRootDir = {store:?}\nsyncFlushTimeout = 60000\n", broker_table(name, port))
     };
     let tables: String = ["a", "b", "c"].into_iter().zip(ports).map(table_on_hung_disk).collect();
     let faults = Arc::new(Faults::default());

@@ -144,7 +144,7 @@ async fn lag_latency_is_reported_after_a_restart_with_a_cold_cache() -> TestResu
 async fn a_broker_with_a_hung_disk_reports_its_last_known_metrics() -> TestResult<()> {
     let (a, b, dir, faults) = (free_port(), free_port(), tempfile::tempdir()?, Arc::new(Faults::default()));
     let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
-    let tables = broker_table("a", a) + &broker_table("b", b);
+    let tables = broker_table("a", a) + "syncFlushTimeout = 60000\n" + &broker_table("b", b);
     let running = TestContainer::start_in(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
     running.env.tasks.start_spare_worker();
     let (peer, hung_broker) = (TestClient::new(), format!("127.0.0.1:{a}"));

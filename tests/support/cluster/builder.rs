@@ -136,8 +136,8 @@ impl ClusterBuilder {
         let data_dir = format!("{}/${{host}}", dir.display());
         let mode = match self.mode {
             Mode::MasterSlave if self.host_count == 1 => "",
-            Mode::MasterSlave => "master = 'a'\nbrokerRole = 'SYNC_MASTER'\ninSyncReplicas = 2\nslaveTimeout = 20000",
-            Mode::Controller => "enableControllerMode = true\nallAckInSyncStateSet = true",
+            Mode::MasterSlave => "master = 'a'\nbrokerRole = 'SYNC_MASTER'\nslaveTimeout = 20000",
+            Mode::Controller => "enableControllerMode = true",
             Mode::Dledger => "enableDLegerCommitLog = true",
         };
         let mut tables = vec![

@@ -284,8 +284,7 @@ impl Responder<'_> {
         if self.ha.is_new_master_without_slaves(self.context) {
             return AdminQuorum::Count(0);
         }
-        let wait_store_ok = true;
-        let Ok(durability) = self.ha.required_durability(self.context, wait_store_ok) else { return unreachable };
+        let Ok(durability) = self.ha.required_durability(self.context) else { return unreachable };
         let java_slaves: BTreeSet<_> =
             links().map(|link| link.replica).filter(|replica| matches!(replica, FollowerIdentity::Host(_))).collect();
         AdminQuorum::Count(durability.replicas.saturating_sub(java_slaves.len()))
@@ -420,8 +419,7 @@ pub(crate) fn duplicate_response(
     response: Command,
 ) -> GatedResponse {
     let end = context.view.log_range().1;
-    let wait_store_ok = true;
-    let durability = match ha.required_durability(context, wait_store_ok) {
+    let durability = match ha.required_durability(context) {
         Ok(durability) => durability,
         Err(error) => return error.to_response().into(),
     };
@@ -441,8 +439,7 @@ fn required_slaves(ha: &HaState, context: &BrokerContext, change: ChangeKind) ->
     };
     // With `enableAutoInSyncReplicas`, a change does not wait for slaves that a message no longer needs.
     if context.config.replication.auto_in_sync && !context.config.uses_elections() {
-        let wait_store_ok = true;
-        return ha.required_durability(context, wait_store_ok).map_or(slaves, |needed| needed.replicas.min(slaves));
+        return ha.required_durability(context).map_or(slaves, |needed| needed.replicas.min(slaves));
     }
     // Controller mode may have its own requirement, which takes precedence.
     controller_mode_required_slaves(context, matches!(change, ChangeKind::TopicOfSend(_))).unwrap_or(slaves)

@@ -237,8 +237,7 @@ pub(crate) fn on_appended(
     let PendingPurge { request_id, topic, messages } = purge?;
     let response = result.and_then(|appended| {
         tracing::info!(broker = %context.label, %topic, messages, "topic purged");
-        let wait_store_ok = true;
-        let mut durability = ha.required_durability(context, wait_store_ok)?;
+        let mut durability = ha.required_durability(context)?;
         // Flush even with ASYNC_FLUSH, or a power failure would bring the messages back.
         durability.flush = !durability.commit;
         durability.dispatch = true;

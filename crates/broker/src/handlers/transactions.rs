@@ -156,8 +156,7 @@ pub(crate) fn on_write_done(
     // The gate is the condition for sending the response.
     let gate = result.and_then(|Appended { end, .. }| {
         Ok(if expects_response {
-            let wait_store_ok = true;
-            ResponseGate::Stored { durability: ha.required_durability(context, wait_store_ok)?, end }
+            ResponseGate::Stored { durability: ha.required_durability(context)?, end }
         } else {
             ResponseGate::Immediate
         })

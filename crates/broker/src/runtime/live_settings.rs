@@ -35,6 +35,8 @@ pub struct LiveState {
     pub report: Condition,
     /// The voters of the broker's DLedger group.
     pub voters: Option<BTreeSet<MemberId>>,
+    /// The fewest replicas with which the broker, as a master outside DLedger mode, acknowledges a send.
+    pub replicas_needed: usize,
     /// The time since the broker was last an elected master, if it has been one since its start.
     pub time_since_master: Option<Duration>,
     /// Whether a producer or consumer is registered.
@@ -87,6 +89,7 @@ fn live_state(core: &Core) -> LiveState {
         duty,
         report: core.ha.condition(&core.context),
         voters,
+        replicas_needed: core.ha.replicas_needed(&core.context),
         time_since_master: last_led_at
             .map(|at| Duration::from_millis(core.context.time.steady.since(at).unsigned_abs())),
         has_clients: core.clients.producers.iter().next().is_some() || core.clients.consumers.iter().next().is_some(),
@@ -103,7 +106,7 @@ fn has_successor(core: &Core) -> bool {
         let others_in_sync = status.sync_state_set.iter().filter(|id| Some(**id) != status.id).count();
         return status.role == ReplicaRole::Master
             && status.controller.is_some()
-            && others_in_sync >= replication.min_in_sync as usize;
+            && others_in_sync >= core.ha.min_sync_state_set(context);
     }
     let Some(member) = core.ha.dledger_member() else { return false };
     let raft = member.raft();

@@ -548,16 +548,17 @@ fn read_matching_subscription(view: &View, pull: &Pull, read_mode: ReadMode) -> 
 mod tests {
     use super::*;
     use crate::testing::TestBroker;
-    use crate::testing::messages::{broker_with_topic, send};
+    use crate::testing::messages::broker_with_topic;
     use mqcontainer_auth::RecordScope;
     use mqcontainer_env::{IoPool, mailbox};
 
     #[tokio::test(start_paused = true)]
-    async fn a_lookup_finds_a_message_that_was_acknowledged_before_its_dispatch() {
+    async fn a_lookup_waits_for_the_dispatch_of_a_stored_message() {
         let mut broker = broker_with_topic("flushDiskType = \"SYNC_FLUSH\"");
         // Without the fsync, the message is not confirmed and so is not dispatched.
         broker.store_jobs_enabled = false;
-        send(&mut broker, "t", "a", &[("WAIT", "false")]);
+        let fields = crate::testing::send_fields("t", "0", "");
+        broker.send(crate::testing::command(mqcontainer_protocol::codes::request::SEND_MESSAGE_V2, &fields, "a"));
         let view = broker.machine.store.view();
         assert_eq!(view.dispatched(), PhysicalOffset(0));
 

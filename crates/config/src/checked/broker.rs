@@ -88,6 +88,9 @@ pub struct Broker {
     /// Those of them that the file makes learners, in DLedger or Controller mode.
     #[doc(hidden)]
     pub listed_learners: Vec<String>,
+    /// Whether a cluster file names no HA mode for this broker, so that the number of its hosts decides.
+    #[doc(hidden)]
+    pub has_implied_mode: bool,
     /// `raft.standbys`: the members of the DLedger group that keep a copy for another site.
     #[doc(hidden)]
     pub standbys: Vec<u32>,
@@ -122,6 +125,21 @@ impl Broker {
     #[must_use]
     pub fn uses_elections(&self) -> bool {
         self.dledger.is_some() || self.controller_mode.is_some()
+    }
+
+    /// Returns the smallest SyncStateSet with which a master in Controller mode accepts messages. `known_replicas` and
+    /// `known_learners` are what the broker has found out about its group; the former include the latter.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn min_sync_state_set(&self, known_replicas: usize, known_learners: usize) -> usize {
+        let Replication { total, in_sync, min_in_sync, .. } = self.replication;
+        let Some(mode) = &self.controller_mode else { return min_in_sync as usize };
+        let learners = known_learners.max(self.listed_learners.len());
+        let electable = known_replicas.max(total as usize).saturating_sub(learners);
+        // Of two replicas, the survivor continues alone, because no election can then lose a message.
+        let minimum = if !mode.is_min_in_sync_set && electable >= 3 { 2 } else { min_in_sync };
+        // `allAckInSyncStateSet` overrides `inSyncReplicas`, but its default must not weaken what the user has set.
+        (if mode.is_all_ack_set { minimum } else { minimum.max(in_sync) }) as usize
     }
 
     /// Returns the path of the file that records the commit log's epochs, that is, which master wrote each part of it.
@@ -293,6 +311,7 @@ impl Broker {
             is_only_broker: false,
             listed_replicas: Vec::new(),
             listed_learners: Vec::new(),
+            has_implied_mode: false,
             standbys: super::dledger::members(&values, "raft.standbys"),
             update_constraints: UpdateConstraints::default(),
             values,

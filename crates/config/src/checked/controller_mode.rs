@@ -30,6 +30,10 @@ pub struct ControllerMode {
     pub identity_file: PathBuf,
     /// `storePathEpochFile`: the file that records the commit log offset at which each master epoch starts.
     pub epoch_file: PathBuf,
+    /// Whether `allAckInSyncStateSet` is set explicitly.
+    pub(super) is_all_ack_set: bool,
+    /// Whether `minInSyncReplicas` is set explicitly.
+    pub(super) is_min_in_sync_set: bool,
 }
 
 impl ControllerMode {
@@ -52,6 +56,8 @@ impl ControllerMode {
             election_priority: values.number("brokerElectionPriority"),
             identity_file: values.path("storePathBrokerIdentity"),
             epoch_file: values.path("storePathEpochFile"),
+            is_all_ack_set: values.is_set("allAckInSyncStateSet"),
+            is_min_in_sync_set: values.is_set("minInSyncReplicas"),
         })
     }
 }

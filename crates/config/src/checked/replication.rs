@@ -24,7 +24,8 @@ pub struct Replication {
     /// `inSyncReplicas`: number of replicas that a SYNC_MASTER waits for, including itself.
     pub in_sync: u32,
     /// `minInSyncReplicas`: with `auto_in_sync`, the fewest replicas that a master waits for. In Controller mode, it is
-    /// also the minimum SyncStateSet size. In the other modes, it is at most `in_sync`.
+    /// also the minimum SyncStateSet size, which a large group raises if the key is not set. In the other modes, it is
+    /// at most `in_sync`.
     pub min_in_sync: u32,
     /// `totalReplicas`: number of replicas in the broker group, including the master. Outside Controller mode, it is at
     /// least `in_sync`.
@@ -46,7 +47,7 @@ impl Replication {
             flow_limit: values.bool("haFlowControlEnable").then_some(limit),
             slave_timeout: values.duration("slaveTimeout"),
             in_sync: values.number("inSyncReplicas"),
-            min_in_sync: values.number("minInSyncReplicas"),
+            min_in_sync: values.optional_number("minInSyncReplicas").unwrap_or(1),
             total: values.number("totalReplicas"),
             auto_in_sync: values.bool("enableAutoInSyncReplicas"),
         }

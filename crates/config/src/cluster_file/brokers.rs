@@ -16,6 +16,8 @@ use crate::values::Value;
 /// The default of a broker's `listenPort`.
 const BROKER_PORT: u16 = 6888;
 
+pub(super) const DLEDGER_KEY: &str = "enableDLegerCommitLog";
+
 /// The keys of `[[broker]]` and `[defaults]` that only a cluster file has.
 pub(super) struct PlacementKeys {
     pub hosts: Option<RawEntry>,
@@ -46,6 +48,8 @@ pub(super) enum Mode {
 pub(super) struct Group {
     pub name: String,
     pub mode: Mode,
+    /// Whether the file names no mode. Several replicas then form a DLedger group.
+    pub has_implied_mode: bool,
     /// The host of the master, if the file chooses it.
     pub master: Option<String>,
     pub replicas: Vec<Placed>,
@@ -86,7 +90,7 @@ impl Replica {
     fn mode(&self, errors: &mut Errors) -> Mode {
         if self.value("enableControllerMode", errors) == Some(Value::Bool(true)) {
             Mode::Controller
-        } else if self.value("enableDLegerCommitLog", errors) == Some(Value::Bool(true)) {
+        } else if self.value(DLEDGER_KEY, errors) == Some(Value::Bool(true)) {
             Mode::Dledger
         } else {
             Mode::MasterSlave
@@ -149,11 +153,15 @@ impl Group {
         let first = replicas.first()?;
         let location = first.placed.table.location.clone();
         let name = first.name();
-        let mode = first.mode(errors);
-        if replicas.iter().any(|other| other.name() != name || other.mode(errors) != mode) {
+        let named_mode = first.mode(errors);
+        if replicas.iter().any(|other| other.name() != name || other.mode(errors) != named_mode) {
             errors.report(&location, "a broker needs the same brokerName and HA mode on all its hosts".to_owned());
             return None;
         }
+        let has_implied_mode = named_mode == Mode::MasterSlave
+            && master.is_none()
+            && replicas.iter().all(|replica| replica.explicit.get(DLEDGER_KEY).is_none());
+        let mode = if has_implied_mode && replicas.len() > 1 { Mode::Dledger } else { named_mode };
         if let Some(standby) = replicas.iter().find(|it| it.placed.host.is_standby && mode != Mode::Dledger) {
             let mode = if mode == Mode::Controller { "Controller" } else { "master-slave" };
             let what = format!(
@@ -179,8 +187,8 @@ impl Group {
         let master = match (mode, master) {
             (Mode::MasterSlave, Some(master)) => Some(assign_roles(&mut replicas, master, errors)?),
             (Mode::MasterSlave, None) if count > 1 => {
-                let what =
-                    "a broker on several hosts needs master = \"HOST\", enableControllerMode or enableDLegerCommitLog";
+                let what = "with enableDLegerCommitLog = false, a broker on several hosts needs master = \"HOST\" or \
+                            enableControllerMode";
                 errors.report(&location, what.to_owned());
                 return None;
             }
@@ -189,7 +197,7 @@ impl Group {
         let listings = replicas.iter().map(|replica| replica.listing(mode)).collect();
         let advertised_addresses = replicas.iter().map(Replica::advertised_address).collect();
         let replicas = replicas.into_iter().map(|replica| replica.placed).collect();
-        Some(Group { name, mode, master, replicas, listings, advertised_addresses, location })
+        Some(Group { name, mode, has_implied_mode, master, replicas, listings, advertised_addresses, location })
     }
 
     /// Returns the replicas on the other hosts.
@@ -224,6 +232,7 @@ fn connect_members(replicas: &mut [Replica], errors: &mut Errors) {
     let Some(first) = replicas.first() else { return };
     let peers = peer_list(members, &first.placed.table, errors);
     for replica in replicas {
+        replica.derive(DLEDGER_KEY, RawValue::Bool(true));
         replica.derive("dLegerPeers", RawValue::Text(peers.clone()));
         // An explicit list must not give a standby a vote.
         if !standbys.is_empty() {
@@ -233,13 +242,16 @@ fn connect_members(replicas: &mut [Replica], errors: &mut Errors) {
 }
 
 /// Makes slaves of all replicas but the one on the host `master`, and returns that host's name. The shared `brokerRole`
-/// and a `brokerId` of 0 describe the master.
+/// and a `brokerId` of 0 describe the master, which by default waits for a slave if it has one.
 fn assign_roles(replicas: &mut [Replica], master: &RawEntry, errors: &mut Errors) -> Option<String> {
     let name = master.parse(Kind::Text, errors)?.to_string();
     if replicas.iter().all(|replica| replica.placed.host.name != name) {
         let what = format!("master = {} is not among the hosts of {}", master.value, replicas.first()?.name());
         errors.report(&master.location, what);
         return None;
+    }
+    if replicas.len() > 1 {
+        replicas.iter_mut().for_each(|replica| replica.derive("brokerRole", RawValue::Text("SYNC_MASTER".to_owned())));
     }
     let mut ids = BTreeSet::new();
     for slave in replicas.iter_mut().filter(|replica| replica.placed.host.name != name) {

@@ -179,6 +179,7 @@ impl ClusterFile {
                 .iter()
                 .map(|group| (group.name.clone(), group.listings_except(host)))
                 .collect(),
+            implied_modes: self.groups.iter().filter(|it| it.has_implied_mode).map(|it| it.name.clone()).collect(),
             ..Document::default()
         };
         servers::derive_host_keys(&mut document, host, host_env);

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use toml::{Table, Value};
 
+use super::brokers::DLEDGER_KEY;
 use super::hosts::STANDBY_KEY;
 use super::tables::HOSTS_KEY;
 
@@ -67,6 +68,8 @@ pub fn promoted_file(content: &str, host: &str, drill: Option<DrillSite<'_>>) ->
             // A planned switch makes the whole former site read-only.
             if title == "defaults" {
                 table.remove("brokerPermission");
+                // The file may only have implied the mode, which a single host does not.
+                table.insert(DLEDGER_KEY.to_owned(), true.into());
             }
             if let Some((key, path)) = drill.and_then(|drill| drill_path(title, drill.dir)) {
                 table.insert(key.to_owned(), path.into());

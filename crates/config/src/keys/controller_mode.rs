@@ -38,7 +38,7 @@ pub(super) const KEYS: &[Key] = &[
     Key::new(
         "allAckInSyncStateSet",
         Kind::Bool,
-        "false",
+        "true",
         "Acknowledge a message, and make it visible to consumers, only when the whole SyncStateSet has it. Without \
          this, a failover can lose messages.",
     ),

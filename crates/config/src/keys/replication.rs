@@ -9,20 +9,25 @@ const MIB: i64 = 1 << 20;
 const HOUR_MILLIS: i64 = 3_600_000;
 
 pub(super) const KEYS: &[Key] = &[
-    Key::new("totalReplicas", int(1, 1000), "1", "Number of replicas in the broker group, including the master.")
-        .reloadable(),
-    Key::new(
+    Key::with_derived_default(
+        "totalReplicas",
+        int(1, 1000),
+        "2 for a SYNC_MASTER, otherwise 1",
+        "Number of replicas in the broker group, including the master.",
+    )
+    .reloadable(),
+    Key::with_derived_default(
         "inSyncReplicas",
         int(1, 1000),
-        "1",
+        "2 for a SYNC_MASTER unless totalReplicas is 1, otherwise 1",
         "Number of replicas that a SYNC_MASTER waits for, including itself; at most totalReplicas. With 1 it waits \
          for no slave.",
     )
     .reloadable(),
-    Key::new(
+    Key::with_derived_default(
         "minInSyncReplicas",
         int(1, 1000),
-        "1",
+        "2 in Controller mode with three or more replicas that are no learners, otherwise 1",
         "Lower bound for enableAutoInSyncReplicas; at most inSyncReplicas. In Controller mode, the minimum \
          SyncStateSet size at which the master accepts messages.",
     )

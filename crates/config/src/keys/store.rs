@@ -42,7 +42,7 @@ pub(super) const KEYS: &[Key] = &[
     Key::new(
         "flushDiskType",
         Kind::Words(&["ASYNC_FLUSH", "SYNC_FLUSH"]),
-        "ASYNC_FLUSH",
+        "SYNC_FLUSH",
         "Whether a send is acknowledged before (ASYNC_FLUSH) or after (SYNC_FLUSH) its message is fsynced to disk.",
     )
     .reloadable(),
@@ -209,9 +209,8 @@ pub(super) const KEYS: &[Key] = &[
     Key::new(
         "enabledAppendPropCRC",
         Kind::Bool,
-        "false",
-        "Add a 20-byte checksum to each new record, which covers its header, topic and properties as well as its body. \
-         Recommended for production.",
+        "true",
+        "Add a 20-byte checksum to each new record, which covers its header, topic and properties as well as its body.",
     ),
     Key::without_effect(
         "forceVerifyPropCRC",

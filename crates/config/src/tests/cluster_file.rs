@@ -90,6 +90,43 @@ fn the_replicas_beside_the_master_are_slaves() {
 }
 
 #[test]
+fn a_broker_on_several_hosts_replicates_before_it_acknowledges() {
+    let broker = |keys: &str| on("a", &format!("{BROKER}{keys}")).brokers.remove(0);
+    for (keys, role, in_sync, has_implied_mode) in [
+        (ALL.to_owned(), "DLEDGER", 1, true),
+        (format!("{ALL}enableDLegerCommitLog = true"), "DLEDGER", 1, false),
+        (format!("{ALL}master = 'a'"), "SYNC_MASTER", 2, false),
+        (format!("{ALL}master = 'a'\nbrokerRole = 'ASYNC_MASTER'"), "ASYNC_MASTER", 1, false),
+        ("hosts = ['a']\nmaster = 'a'".to_owned(), "ASYNC_MASTER", 1, false),
+        ("hosts = ['a']".to_owned(), "ASYNC_MASTER", 1, true),
+    ] {
+        let broker = broker(&keys);
+        let actual = (broker.role.as_str(), broker.replication.in_sync, broker.has_implied_mode);
+        assert_eq!(actual, (role, in_sync, has_implied_mode), "{keys}");
+    }
+    let (implied, named) = (broker(ALL), broker(&format!("{ALL}enableDLegerCommitLog = true")));
+    assert_eq!(named.changes_to(&implied), []);
+    assert!(matches!(&implied.changes_to(&named)[..], [change] if change.is_live && change.risk.is_none()));
+    assert!(!implied.with_live_values_of(&named).unwrap().has_implied_mode);
+}
+
+#[test]
+fn listed_learners_do_not_raise_the_minimum_sync_state_set() {
+    let tables = format!("[controller]\n{ALL}{BROKER}{ALL}enableControllerMode = true\n");
+    assert_eq!(on("a", &tables).brokers[0].min_sync_state_set(1, 0), 2);
+    assert_eq!(on("a", &(tables + "on.c.asyncLearner = true")).brokers[0].min_sync_state_set(3, 0), 1);
+}
+
+#[test]
+fn a_promoted_standby_stays_in_the_mode_that_its_file_implied() {
+    let text = format!("{HOSTS}d = {{ id = 9, address = '10.1.0.1', standby = true }}\n{BROKER}{ALL}");
+    let promoted = crate::promoted_file(&text, "d", None).unwrap();
+    for text in [text, promoted] {
+        assert!(load(&text, &env_of("d")).unwrap().0.brokers[0].dledger.is_some(), "{text}");
+    }
+}
+
+#[test]
 fn included_keys_are_explicit() {
     let broker = on("b", &format!("[[broker]]\n{ALL}include = 'b.conf'\n")).brokers.remove(0);
     assert_eq!(broker.store.root, Path::new("/old"));
@@ -137,7 +174,7 @@ fn mistakes_in_the_placement_are_errors_on_every_host() {
         ("[http]\non.d.listen = '0.0.0.0:1'".to_owned(), "there is no host d"),
         (format!("{BROKER}hosts = ['d']"), "there is no host d"),
         (format!("{BROKER}hosts = ['b', 'b']"), "names b twice"),
-        (format!("{BROKER}{ALL}"), "needs master"),
+        (format!("{BROKER}{ALL}enableDLegerCommitLog = false"), "needs master"),
         (format!("{BROKER}hosts = ['b', 'c']\nmaster = 'a'"), "is not among the hosts of orders"),
         (format!("{BROKER}{ALL}master = 'a'\non.c.brokerId = 2"), "two slaves have the brokerId 2"),
         (format!("{BROKER}hosts = ['b']\n{BROKER}hosts = ['c']"), "orders is already defined"),

@@ -28,7 +28,7 @@ const EXPECTED_SUMMARY: [&str; 4] = [
     "registers   nowhere",
     "",
     "BROKER      CLUSTER         ROLE          ADDRESS         FAST   HA     FLUSH  STORE",
-    "broker-b-0  DefaultCluster  ASYNC_MASTER  10.0.0.1:20911  20909  20912  async  /home/mq/store",
+    "broker-b-0  DefaultCluster  ASYNC_MASTER  10.0.0.1:20911  20909  20912  sync   /home/mq/store",
 ];
 
 #[test]

@@ -83,8 +83,8 @@ container   0.0.0.0:10811 and 10809
 registers   nowhere
 
 BROKER  CLUSTER         ROLE     ADDRESS         FAST   HA  FLUSH  STORE
-g-0     DefaultCluster  DLEDGER  10.0.0.7:10911  10909  1   async  d/g-0
-g-1     DefaultCluster  DLEDGER  10.0.0.7:20911  20909  2   async  d/g-1
+g-0     DefaultCluster  DLEDGER  10.0.0.7:10911  10909  1   sync   d/g-0
+g-1     DefaultCluster  DLEDGER  10.0.0.7:20911  20909  2   sync   d/g-1
 ";
     assert_eq!(summary(&config), expected);
     let member = config.brokers[1].dledger.as_ref().expect("the broker is a DLedger member");

@@ -54,11 +54,11 @@ proxy       127.0.0.1:8081 (gRPC)
 registers   at 127.0.0.1:9876
 
 BROKER      CLUSTER         ROLE         ADDRESS          FAST   HA     FLUSH  STORE
-broker-a-0  DefaultCluster  SYNC_MASTER  127.0.0.1:10911  10909  10912  async  data/broker-a-0
-broker-a-1  DefaultCluster  SLAVE        127.0.0.1:10921  10919  10922  async  data/broker-a-1
-broker-d-0  DefaultCluster  DLEDGER      127.0.0.1:20911  20909  20912  async  data/broker-d-0
-broker-d-1  DefaultCluster  DLEDGER      127.0.0.1:20921  20919  20922  async  data/broker-d-1
-broker-d-2  DefaultCluster  DLEDGER      127.0.0.1:20931  20929  20932  async  data/broker-d-2
+broker-a-0  DefaultCluster  SYNC_MASTER  127.0.0.1:10911  10909  10912  sync   data/broker-a-0
+broker-a-1  DefaultCluster  SLAVE        127.0.0.1:10921  10919  10922  sync   data/broker-a-1
+broker-d-0  DefaultCluster  DLEDGER      127.0.0.1:20911  20909  20912  sync   data/broker-d-0
+broker-d-1  DefaultCluster  DLEDGER      127.0.0.1:20921  20919  20922  sync   data/broker-d-1
+broker-d-2  DefaultCluster  DLEDGER      127.0.0.1:20931  20929  20932  sync   data/broker-d-2
 ";
     assert_eq!(summary(&load_config(&repository_file("container.toml"))), expected);
     assert_diagnostics(&repository_file("container.toml"), &[]);

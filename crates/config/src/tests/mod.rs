@@ -7,6 +7,7 @@ mod cluster_id;
 mod conf_files;
 mod conflict_index;
 mod dledger;
+mod durability;
 mod java_options;
 mod java_paths;
 mod java_store;

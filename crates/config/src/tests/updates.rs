@@ -186,7 +186,7 @@ fn a_request_cannot_save_protected_keys_or_values_that_would_prevent_a_restart()
 fn the_flush_type_of_a_dledger_member_changes_only_with_a_restart() {
     let conf = "brokerName=m\nenableDLegerCommitLog=true\ndLegerPeers=n0-127.0.0.1:7001\ndLegerSelfId=n0\n";
     let (config, _) = load("[[broker]]\ninclude = \"m.conf\"", &fake_host(&[("m.conf", conf)], &[])).unwrap();
-    let update = config.brokers[0].plan_update("flushDiskType=SYNC_FLUSH").unwrap();
+    let update = config.brokers[0].plan_update("flushDiskType=ASYNC_FLUSH").unwrap();
     assert_eq!((update.applied.len(), update.after_restart.len()), (0, 1));
 }
 

@@ -14,7 +14,7 @@ pub struct Directives<'p> {
     pub timed: bool,
     /// Whether `__SHARDINGKEY` is present, which marks an ordered message.
     pub ordered: bool,
-    /// `WAIT`: respond to the producer only when the message is durable. Defaults to true.
+    /// `WAIT`, by default true. If it is false, a Java broker responds before the message is durable; mqcontainer does not.
     pub waits_for_store: bool,
     /// `UNIQ_KEY`, the message id that the client generated.
     pub unique_key: Option<&'p str>,

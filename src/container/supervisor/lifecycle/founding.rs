@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use super::{LifecycleTask, StopReason};
 use crate::container::founding::{Surveyor, explain};
+use crate::container::supervisor::implied_mode::check_implied_mode;
 use crate::container::supervisor::status::State;
 use crate::container::supervisor::store_dirs::{check_for_overlooked_store, holds_messages};
 
@@ -25,6 +26,9 @@ const SETTLED_PAUSE: Duration = Duration::from_secs(1);
 impl LifecycleTask {
     /// Runs before the store is opened, and returns when the broker may open it.
     pub(super) async fn prepare_founding(&mut self, progress: &Arc<Progress>) -> Result<(), StopReason> {
+        if self.config.has_implied_mode {
+            self.inspect_store(check_implied_mode).await?.map_err(|error| StopReason::Failed(error.to_string()))?;
+        }
         if self.config.uses_elections() {
             self.is_restored |= self.inspect_store(|disk, config| owner::is_copy(disk, &config.store)).await?;
         } else if self.config.role != Role::Slave {
@@ -69,10 +73,10 @@ impl LifecycleTask {
         Ok(())
     }
 
-    async fn inspect_store(
+    async fn inspect_store<T: Send + 'static>(
         &self,
-        inspect: impl FnOnce(&dyn Disk, &Broker) -> bool + Send + 'static,
-    ) -> Result<bool, StopReason> {
+        inspect: impl FnOnce(&dyn Disk, &Broker) -> T + Send + 'static,
+    ) -> Result<T, StopReason> {
         let (disk, config) = (Arc::clone(&self.shared.env.disk), Arc::clone(&self.config));
         let result = self.shared.env.pool.create_share(1, 1).run(move || inspect(&*disk, &config)).await;
         result.map_err(|error| StopReason::Failed(error.to_string()))

@@ -16,8 +16,8 @@ fn add_master(site: &Site, name: &str) -> TestResult<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_that_harms_a_replica_in_another_container_is_refused_or_named() -> TestResult<()> {
     let port = free_port();
-    let master = broker_table("a", port) + "brokerRole = 'SYNC_MASTER'\ntotalReplicas = 2\n";
-    let raised = format!("{master}inSyncReplicas = 2\n");
+    let raised = broker_table("a", port) + "brokerRole = 'SYNC_MASTER'\n";
+    let master = format!("{raised}inSyncReplicas = 1\n");
     let first = Site::start(&master).await?;
     first.reload(&raised, "").expect(FAILED, "than the master will wait for");
 

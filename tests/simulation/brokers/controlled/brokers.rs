@@ -38,7 +38,11 @@ pub fn config(scenario: &Scenario, member: usize, group: usize, index_in_group: 
          allAckInSyncStateSet = {all_ack}\nminInSyncReplicas = {min_in_sync}\nflushDiskType = \"{flush}\"\n\
          haMaxTimeSlaveNotCatchup = 1500\nhaSendHeartbeatInterval = 1000\nhaHousekeepingInterval = 3000\n\
          transactionTimeOut = 500\ntransactionCheckInterval = 1000\ntransactionCheckMax = 1000\n{}\n{}",
-        if scenario.has_record_checksums { crate::brokers::damage::CONFIG_LINE } else { "" },
+        if scenario.has_record_checksums {
+            crate::brokers::damage::CONFIG_LINE
+        } else {
+            "enabledAppendPropCRC = false"
+        },
         crate::brokers::lite::CONFIG_LINES,
     );
     let mut config = broker_config(member, &lines);

@@ -75,7 +75,11 @@ pub fn config(me: usize, scenario: &Scenario) -> Broker {
         super::transactions::CONFIG_LINES,
         crate::brokers::lite::CONFIG_LINES,
         if is_spare { format!("raft.learners = [\"n{me}\"]") } else { String::new() },
-        if scenario.has_record_checksums { crate::brokers::damage::CONFIG_LINE } else { "" },
+        if scenario.has_record_checksums {
+            crate::brokers::damage::CONFIG_LINE
+        } else {
+            "enabledAppendPropCRC = false"
+        },
     );
     let mut config = broker_config(me, &lines);
     config.timers.recall = true;

@@ -131,6 +131,7 @@ impl Core {
             durable_offset: self.context.durable_offset(),
             epochs: epochs.list(),
             epochs_saved: log.epoch_log.is_saved(),
+            min_in_sync: self.ha.min_sync_state_set(&self.context),
             has_disk_space: view.has_disk_space(),
             is_linked_to_master: self.ha.is_following(),
             slave_links: &links,

@@ -22,8 +22,6 @@ pub(crate) struct FastPathSend {
     pub(crate) born_host: SocketAddr,
     pub(crate) reconsume_times: i32,
     pub(crate) kind: MessageKind,
-    /// The message's `WAIT` property: whether the response waits for the configured flush and replication.
-    pub(crate) waits_for_store: bool,
     pub(crate) is_batch: bool,
     pub(crate) messages: PrehashedMessages,
     pub(crate) response_draft: SendResponseDraft,

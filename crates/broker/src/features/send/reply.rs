@@ -15,8 +15,6 @@ pub struct PendingReply {
     /// The queue id reported to the replier.
     pub(crate) queue: QueueId,
     pub(crate) kind: MessageKind,
-    /// The message's `WAIT` property: whether the response waits for the configured flush and replication.
-    pub(crate) waits_for_store: bool,
     /// The reply in the form in which it will be stored.
     pub(crate) message: NewMessage,
 }

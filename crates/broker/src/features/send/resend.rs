@@ -33,8 +33,7 @@ pub(crate) fn without_stale_properties(
     if has_stale_transaction_flag(header, client_properties) {
         stale.push(key::TRANSACTION_PREPARED);
     }
-    // Remove the WAIT=false that a broker sets on a retry. The response to the new message must wait for the flush and
-    // for replication, as for any other send.
+    // Remove the WAIT=false that a broker sets on a retry. A Java broker would obey it in a copy of the new message.
     if properties::get(client_properties, key::RETRY_TOPIC).is_some() {
         stale.push(key::WAIT_STORE_MSG_OK);
     }

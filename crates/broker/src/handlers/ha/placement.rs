@@ -47,21 +47,37 @@ impl HaState {
         ReplicaFields {
             id: replica.and_then(|replica| Some(replica.id_for_handover()?.0)),
             is_unfit,
-            replicas_needed: replicas_needed(&context.config).try_into().ok(),
+            replicas_needed: self.replicas_needed(context).try_into().ok(),
             millis_since_promotion,
         }
     }
+
+    /// Returns the smallest SyncStateSet with which this broker, as a master in Controller mode, accepts messages.
+    pub(crate) fn min_sync_state_set(&self, context: &BrokerContext) -> usize {
+        let known_replicas = self.controller_replica().map_or(0, |replica| replica.known_replica_count());
+        // A learner that is neither connected nor listed counts as a replica that could be in sync, which is safe.
+        context.config.min_sync_state_set(known_replicas, self.log.progress.learner_count())
+    }
+
+    /// Like [`replicas_needed`], with what this broker knows about its group.
+    pub(crate) fn replicas_needed(&self, context: &BrokerContext) -> usize {
+        replicas_needed_with(&context.config, self.min_sync_state_set(context))
+    }
 }
 
-/// Returns the fewest replicas, including itself, with which a master outside DLedger mode acknowledges a send.
+/// Returns the fewest replicas, including itself, with which a master outside DLedger mode acknowledges a send, as far
+/// as its settings tell.
 pub fn replicas_needed(master: &Broker) -> usize {
+    replicas_needed_with(master, master.min_sync_state_set(0, 0))
+}
+
+fn replicas_needed_with(master: &Broker, min_sync_state_set: usize) -> usize {
     let replication = &master.replication;
-    let needed = match &master.controller_mode {
-        Some(mode) if mode.all_ack => replication.min_in_sync,
-        Some(_) => replication.in_sync.max(replication.min_in_sync),
+    match &master.controller_mode {
+        Some(mode) if mode.all_ack => min_sync_state_set,
+        Some(_) => min_sync_state_set.max(replication.in_sync as usize),
         None if master.role == Role::AsyncMaster => 1,
-        None if master.group.acting_master && replication.auto_in_sync => replication.min_in_sync,
-        None => replication.in_sync,
-    };
-    needed as usize
+        None if master.group.acting_master && replication.auto_in_sync => replication.min_in_sync as usize,
+        None => replication.in_sync as usize,
+    }
 }

@@ -36,14 +36,13 @@ pub(crate) enum Mastership {
 
 impl HaState {
     pub(crate) fn mastership(&self, context: &BrokerContext) -> Mastership {
-        let wait_store_ok = true;
         let has_lease =
             !self.is_fenced(context) && self.dledger_member().is_none_or(|member| member.has_leader_lease());
         if context.is_slave() {
             Mastership::Slave
         } else if self.is_in_planned_handover() {
             Mastership::HandingOver
-        } else if has_lease && self.required_durability(context, wait_store_ok).is_ok() {
+        } else if has_lease && self.required_durability(context).is_ok() {
             Mastership::Serving
         } else {
             Mastership::Waiting

@@ -132,8 +132,7 @@ impl HeldAdminResponses<'_> {
         let mut durability = response_durability(self.ha, self.context);
         let log_end = self.context.view.log_range().1;
         // Unlike a POP request, the operation fails if its records do not reach the slaves that a message needs.
-        let wait_store_ok = true;
-        let required = self.ha.required_durability(self.context, wait_store_ok).ok();
+        let required = self.ha.required_durability(self.context).ok();
         let required_slaves = required
             .filter(|_| !self.ha.is_new_master_without_slaves(self.context))
             .map_or(0, |required| required.replicas);

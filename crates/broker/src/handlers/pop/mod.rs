@@ -309,15 +309,14 @@ fn best_effort_gate(
     }
 }
 
-/// Returns the durability that POP responses wait for. It is the same as for a send, except that replication is not
-/// awaited while the slaves are offline or far behind, so that consumers can continue.
-fn response_durability(ha: &HaState, context: &BrokerContext) -> Durability {
+/// Returns the durability that responses to consumers wait for. It is the same as for a send, except that replication
+/// is not awaited while the slaves are offline or far behind, so that consumers can continue.
+pub(crate) fn response_durability(ha: &HaState, context: &BrokerContext) -> Durability {
     let local_only = Durability { flush: context.waits_for_flush(), ..Durability::default() };
     let gap_max = context.config.replication.max_gap_not_in_sync;
     let is_within_gap =
         |replicated_end: PhysicalOffset| replicated_end.0 > 0 && context.view.log_range().1 - replicated_end < gap_max;
-    let wait_store_ok = true;
-    ha.required_durability(context, wait_store_ok)
+    ha.required_durability(context)
         .ok()
         .filter(|durability| is_within_gap(ha.replicated_offset(durability.replicas)))
         .unwrap_or(local_only)

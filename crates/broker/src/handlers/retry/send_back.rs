@@ -295,10 +295,13 @@ fn on_send_back_record(
         ));
         return Ok(());
     }
-    // In DLedger and Controller mode, wait for replication. After the response, the consumer commits an offset beyond
-    // the message. If that offset reached the next master and this copy did not, the message would never be retried.
-    // The last argument requests the wait in Controller mode; a DLedger group always waits.
-    let durability = ha.required_durability(context, ha.controller_replica().is_some())?;
+    // After the response, the consumer commits an offset beyond the message. If that offset survived a failure and this
+    // copy did not, the message would never be retried. A configured master does not wait for an absent slave: clients
+    // send the message again after a timeout, so each retry would double it.
+    let durability = match context.config.uses_elections() {
+        true => ha.required_durability(context)?,
+        false => crate::handlers::pop::response_durability(ha, context),
+    };
     let then = AfterAppend::SendBack { to, group, topic: original_topic, is_dead_letter, durability };
     actions.push(Action::Append { messages: Append { messages: smallvec::smallvec![copy] }, then });
     Ok(())

@@ -85,7 +85,6 @@ impl FastPathSend {
             born_host: remote,
             reconsume_times: header.reconsume_times.unwrap_or(0),
             kind,
-            waits_for_store: directives.waits_for_store,
             is_batch: header.batch,
             messages,
             response_draft: SendResponseDraft::new(header.queue_id, unique_key.map(ShortText::from)),
@@ -159,7 +158,7 @@ pub(crate) fn accept(
     command: &mut Command,
 ) -> Option<AcceptedSend> {
     check_requirements(metadata, ha, responses, context, command.code, Requirement::Write).ok()?;
-    let durability = ha.required_durability(context, send.waits_for_store).ok()?;
+    let durability = ha.required_durability(context).ok()?;
     let (topic, config) = send.writable_topic(metadata, context)?;
     send.sys_flag = super::stored_sys_flag(send.sys_flag, config);
     if !send.is_batch {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! header -> validation (permission, name, topic or its creation, queue) -> message or batch -> Action::Append
-//!        -> appended -> respond immediately, or after the flush (SYNC_FLUSH and WAIT)
+//!        -> appended -> respond immediately, or after the flush (SYNC_FLUSH)
 //! ```
 //! The rules follow Java's `SendMessageProcessor` and `AbstractSendMessageProcessor`. Sends that need no special
 //! handling take the fast path in `fast_path.rs`.
@@ -154,7 +154,7 @@ impl SendHandler<'_> {
         {
             (reported_queue, queue, kind) = (priority_queue_id, priority_queue_id, MessageKind::Priority);
         }
-        let durability = self.ha.required_durability(self.context, directives.waits_for_store)?;
+        let durability = self.ha.required_durability(self.context)?;
         apply_delay_level(self.schedule, delay_level, &mut topic, &mut queue, &mut properties);
         let message = NewMessage {
             topic,
@@ -274,7 +274,7 @@ impl SendHandler<'_> {
             let reason = "a batch as a whole cannot be delayed or be a transaction; set the delay on its messages";
             return Err(Error::MessageIllegal { reason: reason.to_owned() });
         }
-        let durability = self.ha.required_durability(self.context, batch_directives.waits_for_store)?;
+        let durability = self.ha.required_durability(self.context)?;
         let batch_topics = match messages.iter().all(|message| message.topic == topic) {
             true => Vec::new(),
             false => messages.iter().map(|message| Arc::clone(&message.topic)).collect(),

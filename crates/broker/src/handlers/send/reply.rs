@@ -91,13 +91,7 @@ impl SendHandler<'_> {
         }
         let kind = message_kind(&directives, directives.delay_level);
         let push = build_push_request(self.context, &header, client, message.body.clone());
-        let reply = Box::new(PendingReply {
-            request_id,
-            queue: reported_queue,
-            kind,
-            waits_for_store: directives.waits_for_store,
-            message,
-        });
+        let reply = Box::new(PendingReply { request_id, queue: reported_queue, kind, message });
         match requester_of(self.clients, client_properties) {
             Ok(requester) => Ok(Some(Action::PushReply { to: requester, command: push, reply })),
             Err(error) => {
@@ -169,7 +163,7 @@ fn store_reply(
         let response = response_to_replier(context, push_result, reply.queue, None);
         return actions.push(Action::Reply { to: reply.request_id, response });
     }
-    match ha.required_durability(context, reply.waits_for_store) {
+    match ha.required_durability(context) {
         Ok(durability) => {
             let messages = Append { messages: smallvec![reply.message.clone()] };
             actions

@@ -126,6 +126,10 @@ impl SyncStateTracker {
         }
     }
 
+    pub fn set_min_in_sync(&mut self, min_in_sync: usize) {
+        self.min_in_sync = min_in_sync;
+    }
+
     pub fn set_alive_replicas(&mut self, alive: Option<ReplicaIds>) {
         self.alive_replicas = alive;
     }

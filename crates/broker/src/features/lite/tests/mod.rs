@@ -371,7 +371,8 @@ fn an_unchanged_subscription_examines_no_queue() {
 
 #[test]
 fn a_wildcard_group_examines_each_lite_topic_once_and_over_several_turns() {
-    let (lite_fixture, count) = (&mut lite_fixture("", WILDCARD), QUEUES_EXAMINED_PER_TURN_MAX + 100);
+    let (lite_fixture, count) =
+        (&mut lite_fixture("flushDiskType = \"ASYNC_FLUSH\"", WILDCARD), QUEUES_EXAMINED_PER_TURN_MAX + 100);
     lite_fixture.store_jobs_enabled = false;
     let send_request = |number| {
         let properties = format!("__LITE_TOPIC\u{1}{number}");

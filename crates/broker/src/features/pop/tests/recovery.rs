@@ -68,7 +68,7 @@ fn a_message_is_revived_once_wherever_the_log_is_truncated() {
 
 #[test]
 fn the_consumer_offset_advances_only_after_the_pop_checkpoint_is_on_disk() {
-    let test_broker = &mut broker("", &["a"]);
+    let test_broker = &mut broker("flushDiskType = \"ASYNC_FLUSH\"", &["a"]);
     test_broker.store_jobs_enabled = false;
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "a");
     advance_in_steps(test_broker, 2 * INVISIBLE_MILLIS);

@@ -29,7 +29,7 @@ fn pull_retry_offset(broker: &TestBroker) -> Option<i64> {
 
 #[test]
 fn a_group_moves_past_a_retry_only_once_its_copy_is_flushed() {
-    let mut broker = broker("", &[]);
+    let mut broker = broker("flushDiskType = \"ASYNC_FLUSH\"", &[]);
     send_back(&mut broker, "g", ("t", 0), "a");
     settle(&mut broker);
     join_with_grpc(&mut broker, "g");

@@ -57,7 +57,7 @@ fn expired_messages_stay_away_after_the_limit_is_removed_and_the_broker_restarts
 
 #[test]
 fn a_purged_message_is_gone_for_every_kind_of_read() {
-    let broker = &mut broker_with_topic("");
+    let broker = &mut broker_with_topic("flushDiskType = \"ASYNC_FLUSH\"");
     broker.create_group("g");
     broker.commit_offset("t", "g", 0);
     send_each(broker, "ab");
@@ -319,6 +319,8 @@ fn a_replica_whose_clock_is_ahead_of_its_master_waits_a_day_after_its_promotion(
     let master_time = broker.now.wall.plus(-YEAR);
     append_dated(&mut broker, master_time);
     broker.machine.store.follow_master();
+    // The record is flushed and dispatched before the clock is saved.
+    broker.advance_millis(1);
     broker.advance_millis(HOUR);
     // A store opens as a leader.
     broker = restart_after(broker, 0);

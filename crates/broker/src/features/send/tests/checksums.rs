@@ -15,7 +15,8 @@ use crate::features::transactions::tests::{COMMIT, end_transaction, send_half_me
 use crate::testing::messages::{advance_seconds, bodies, broker_with_topic, messages, property, send};
 use crate::testing::{TestBroker, command, send_fields};
 
-const ENABLED: &str = "enabledAppendPropCRC = true";
+/// Checksums need no key.
+const ENABLED: &str = "";
 
 fn checksum_count(record: &RecordView<'_>) -> usize {
     properties::pairs(record.properties).filter(|(name, _)| *name == key::CRC32.as_bytes()).count()
@@ -51,7 +52,7 @@ fn the_brokers_checksum_replaces_that_of_a_client() {
 
 #[test]
 fn a_copy_does_not_keep_the_checksum_of_its_original() {
-    for config in [ENABLED, ""] {
+    for config in [ENABLED, "enabledAppendPropCRC = false"] {
         let mut broker = broker_with_topic(ENABLED);
         send(&mut broker, "t", "a", &[]);
         let half = send_half_message(&mut broker, "b", &[]);

@@ -166,17 +166,17 @@ fn the_broker_adds_system_properties_and_response_fields() {
 }
 
 #[test]
-fn sync_flush_responds_after_the_fsync() {
-    let mut broker = TestBroker::with_config("flushDiskType = \"SYNC_FLUSH\"");
+fn by_default_a_send_is_acknowledged_after_the_fsync() {
+    let mut broker = TestBroker::new();
     broker.create_topic("t");
     assert_eq!(send(&mut broker, "t", &[], "x").code, 0);
     // An fsync is a store job, so none completes from here on.
     broker.store_jobs_enabled = false;
     let waiting_send = broker.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", ""), "x"));
     let no_wait_send = broker.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", "WAIT\u{1}false\u{2}"), "x"));
-    assert_eq!((broker.take_response(waiting_send), broker.take_response(no_wait_send).unwrap().code), (None, 0));
+    assert_eq!((broker.take_response(waiting_send), broker.take_response(no_wait_send)), (None, None));
     broker.advance_millis(5_000);
-    assert_eq!(broker.take_response(waiting_send).unwrap().code, 10);
+    assert_eq!([waiting_send, no_wait_send].map(|id| broker.take_response(id).unwrap().code), [10; 2]);
 }
 
 #[test]
@@ -253,9 +253,9 @@ fn put_latency_includes_the_batch_write() {
     // Two appends are measured: the message and its delayed delivery. With ASYNC_FLUSH, both latencies equal the
     // simulated write time of 60 ms (`append_duration`). With SYNC_FLUSH, the first is the time on the test clock until
     // the fsync. That is only 7 ms, because a simulated write does not advance the clock.
-    let asynchronous = measure_put_latency("");
+    let asynchronous = measure_put_latency("flushDiskType = \"ASYNC_FLUSH\"");
     assert_eq!(asynchronous, ("[<=0ms]:0 [0~10ms]:0 [10~50ms]:0 [50~100ms]:2 [100~2".to_owned(), "60".to_owned()));
-    let synchronous = measure_put_latency("flushDiskType = \"SYNC_FLUSH\"");
+    let synchronous = measure_put_latency("");
     assert_eq!(synchronous, ("[<=0ms]:0 [0~10ms]:1 [10~50ms]:0 [50~100ms]:1 [100~2".to_owned(), "60".to_owned()));
 }
 
@@ -309,18 +309,20 @@ fn a_sent_back_message_is_retried_or_dead_lettered() {
 }
 
 #[test]
-fn send_back_waits_for_neither_flush_nor_replication() {
-    let config_lines =
-        "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2\nflushDiskType = \"SYNC_FLUSH\"";
-    let mut broker = TestBroker::with_config(config_lines);
+fn a_send_back_is_acknowledged_after_the_fsync() {
+    let mut broker = TestBroker::new();
     broker.create_topic("t");
     broker.create_group("g");
-    send(&mut broker, "t", &[("i", "WAIT\u{1}false\u{2}")], "x");
-    // Let the message be flushed so that it can be read.
-    broker.advance_millis(1);
+    send(&mut broker, "t", &[], "x");
     broker.store_jobs_enabled = false;
-    assert_eq!(send_back(&mut broker, "0", "0", "16").code, 0);
-    assert_eq!(send_back(&mut broker, "0", "-1", "16").code, 0);
+    let [retry, dead_letter] = ["0", "-1"].map(|level| {
+        let fields = [("offset", "0"), ("group", "g"), ("delayLevel", level)];
+        broker.send(command(CONSUMER_SEND_MSG_BACK, &fields, ""))
+    });
+    assert_eq!(broker.replies, []);
+    broker.store_jobs_enabled = true;
+    broker.advance_millis(1);
+    assert_eq!([retry, dead_letter].map(|id| broker.take_response(id).unwrap().code), [0; 2]);
 }
 
 /// Returns the message count of each read queue of a topic, and the total in its other queues.

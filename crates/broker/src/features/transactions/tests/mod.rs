@@ -304,7 +304,7 @@ fn half_message_copies_made_by_java_are_not_checked_once_the_original_has_ended(
 
 #[test]
 fn checkpoint_advances_past_a_transaction_only_once_its_end_is_on_disk() {
-    let mut broker = broker_with_topic("");
+    let mut broker = broker_with_topic("flushDiskType = \"ASYNC_FLUSH\"");
     let [a, _] = ["a", "b"].map(|id| send_half_message(&mut broker, id, &[]));
     broker.store_jobs_enabled = false;
     end_transaction(&mut broker, &a, COMMIT);

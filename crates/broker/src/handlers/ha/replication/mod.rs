@@ -57,7 +57,6 @@ impl HaState {
 
     /// Returns why this broker rejects sends, or `None` if it accepts them.
     pub(crate) fn send_refusal(&self, context: &BrokerContext, store_failure: Option<&str>) -> Option<&str> {
-        let wait_store_ok = true;
         let leads = self.log.raft_member.as_ref().map_or(!context.is_slave(), Member::has_leader_lease);
         if !leads {
             Some("it is not the master, or has lost the majority of its DLedger group")
@@ -76,7 +75,7 @@ impl HaState {
             })
         } else if !context.view.has_disk_space() {
             Some("its disk is full")
-        } else if self.required_durability(context, wait_store_ok).is_err() || self.lacks_replicas_for_sends(context) {
+        } else if self.required_durability(context).is_err() || self.lacks_replicas_for_sends(context) {
             Some("too few replicas are in sync")
         } else {
             None
@@ -307,16 +306,12 @@ impl HaState {
         }
     }
 
-    /// Returns the durability that a message must reach before it is acknowledged. `wait_store_ok` is whether the
-    /// producer asked to wait for the message to be stored.
+    /// Returns the durability that a message must reach before it is acknowledged. Only the broker's settings
+    /// decide that: unlike in Java, the message's `WAIT` property cannot lower it.
     ///
     /// # Errors
     /// Fails if the message must be rejected because too few replicas are in sync.
-    pub(crate) fn required_durability(
-        &self,
-        context: &BrokerContext,
-        wait_store_ok: bool,
-    ) -> Result<Durability, Error> {
+    pub(crate) fn required_durability(&self, context: &BrokerContext) -> Result<Durability, Error> {
         if self.log.raft_member.is_some() {
             return Ok(Durability { commit: true, ..Durability::default() });
         }
@@ -326,14 +321,10 @@ impl HaState {
             in_sync: self.log.progress.in_sync_count(context.view.log_range().1, options.max_gap_not_in_sync),
         });
         let required_acks = match self.controller_replica() {
-            Some(replica) => replica.required_slave_acks(options.in_sync as usize, wait_store_ok)?,
-            None => ack::required_slave_acks(context.role, options, replica_counts, wait_store_ok)?,
+            Some(replica) => replica.required_slave_acks(options.in_sync as usize)?,
+            None => ack::required_slave_acks(context.role, options, replica_counts)?,
         };
-        Ok(Durability {
-            flush: wait_store_ok && context.waits_for_flush(),
-            replicas: required_acks,
-            ..Durability::default()
-        })
+        Ok(Durability { flush: context.waits_for_flush(), replicas: required_acks, ..Durability::default() })
     }
 
     /// Checks whether the handshake of a slave that is not replicating yet shows that its log has diverged from this

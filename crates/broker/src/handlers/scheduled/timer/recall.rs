@@ -86,13 +86,12 @@ pub(crate) fn on_lookup_done(
 ) -> Option<GatedReply> {
     let key = recall.index_key();
     let recent_recalls = &mut schedule.timers.recalls;
-    let wait_for_store = true;
     // A master finishes the recalls that it accepted before its handover began.
     let may_write = match ha.is_in_planned_handover() {
         true => Ok(()),
         false => check_requirements(metadata, ha, responses, context, request::RECALL_MESSAGE, Requirement::Write),
     };
-    let durability = may_write.and_then(|()| ha.required_durability(context, wait_for_store));
+    let durability = may_write.and_then(|()| ha.required_durability(context));
     let repeated = || duplicate_response(responses, ha, context, recall.response(context));
     let response = match (durability, recent_recalls.get(&key)) {
         (Err(error), _) => error.to_response().into(),

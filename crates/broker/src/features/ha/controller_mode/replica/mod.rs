@@ -50,6 +50,8 @@ pub(crate) struct BrokerState<'a> {
     pub epochs: &'a [Epoch],
     /// Whether the epoch file is up to date on disk.
     pub epochs_saved: bool,
+    /// The smallest SyncStateSet with which a master accepts and confirms messages.
+    pub min_in_sync: usize,
     pub has_disk_space: bool,
     pub is_linked_to_master: bool,
     pub slave_links: &'a [SlaveLink],
@@ -89,8 +91,10 @@ pub struct Replica {
     mode: ControllerMode,
     /// The address at which clients reach this broker.
     address: String,
-    /// `minInSyncReplicas`.
+    /// `BrokerState::min_in_sync` at the last tick.
     min_in_sync: usize,
+    /// The size of the largest SyncStateSet that this incarnation has seen.
+    largest_sync_state_set: usize,
     /// The id of this incarnation.
     incarnation: i64,
     history: History,
@@ -140,7 +144,8 @@ impl Replica {
         Replica {
             mode: mode.clone(),
             address: config.client_endpoint(),
-            min_in_sync: config.replication.min_in_sync as usize,
+            min_in_sync: config.min_sync_state_set(0, 0),
+            largest_sync_state_set: 0,
             incarnation,
             history,
             has_joined: false,
@@ -196,7 +201,9 @@ impl Replica {
     pub(crate) fn tick(&mut self, broker_state: &BrokerState<'_>, effects: &mut Vec<Effect>) {
         let (now, is_disk_stalled) = (self.now, self.check_disk_stall(broker_state.log_ends, effects));
         self.is_disk_stalled = is_disk_stalled;
+        self.min_in_sync = broker_state.min_in_sync;
         if let RoleState::Master(master) = &mut self.role_state {
+            master.sync_state.set_min_in_sync(self.min_in_sync);
             // Under a Java Controller, a master whose disk is stalled begins the handover itself, provided that the
             // SyncStateSet has a slave. An mqcontainer Controller instead requests the handover, because it knows
             // whether another replica is healthier.
@@ -418,6 +425,7 @@ impl Replica {
     }
 
     fn apply_assignment(&mut self, assignment: Assignment, effects: &mut Vec<Effect>) {
+        self.largest_sync_state_set = self.largest_sync_state_set.max(assignment.sync_state_set.sync_state_set.len());
         let log_origin = assignment.log_origin.or(self.history.log_origin);
         if log_origin != self.history.log_origin || self.history.admitted != Some(self.incarnation) {
             self.history.log_origin = log_origin;

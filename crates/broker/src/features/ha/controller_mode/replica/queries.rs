@@ -159,14 +159,10 @@ impl Replica {
     }
 
     /// Returns how many slaves must acknowledge a message if the configuration requires `replica_count` replicas,
-    /// including the master (Java: `CommitLog.asyncPutMessage`). `waits_for_store` is the message's `waitStoreMsgOK`.
+    /// including the master (Java: `CommitLog.asyncPutMessage`).
     /// The result `ALL_IN_SYNC_STATE_SET` stands for all slaves in the SyncStateSet.
-    pub(crate) fn required_slave_acks(
-        &self,
-        replica_count: usize,
-        waits_for_store: bool,
-    ) -> Result<usize, NotEnoughReplicas> {
-        let Some(master) = self.as_master().filter(|_| waits_for_store) else { return Ok(0) };
+    pub(crate) fn required_slave_acks(&self, replica_count: usize) -> Result<usize, NotEnoughReplicas> {
+        let Some(master) = self.as_master() else { return Ok(0) };
         // The agreed slaves are those in the SyncStateSet that the Controller has confirmed. Add one for the master.
         let in_sync = master.sync_state.agreed_slaves().len() + 1;
         if in_sync < self.min_in_sync {
@@ -221,6 +217,11 @@ impl Replica {
     /// Returns the number of replicas that the Controller knows, unless it is one that does not report it.
     pub(crate) fn replica_count(&self) -> Option<usize> {
         self.assignment.as_ref()?.replica_count
+    }
+
+    /// Returns how many replicas the group is known to have. A Java Controller reveals only those that were in sync.
+    pub(crate) fn known_replica_count(&self) -> usize {
+        self.replica_count().unwrap_or(self.largest_sync_state_set)
     }
 
     /// Returns the status that is reported to the container.

@@ -66,7 +66,7 @@ fn a_send_waits_for_the_configured_number_of_replicas() {
     let log_end = current_log_end(&broker);
     assert_eq!(
         (take_response_code(&mut broker, waiting_send), take_response_code(&mut broker, no_wait_send)),
-        (None, Some(0))
+        (None, None)
     );
     report_offset(&mut broker, 1, log_end);
     assert_eq!(take_response_code(&mut broker, waiting_send), None);
@@ -75,7 +75,45 @@ fn a_send_waits_for_the_configured_number_of_replicas() {
     report_offset(&mut broker, 3, log_end);
     assert_eq!(take_response_code(&mut broker, waiting_send), None);
     report_offset(&mut broker, 2, log_end);
-    assert_eq!(take_response_code(&mut broker, waiting_send), Some(0));
+    assert_eq!([waiting_send, no_wait_send].map(|id| take_response_code(&mut broker, id)), [Some(0); 2]);
+}
+
+#[test]
+fn by_default_every_kind_of_send_waits_for_a_slave_even_with_wait_false() {
+    let mut broker = TestBroker::with_config("brokerRole = \"SYNC_MASTER\"");
+    broker.create_topic("t");
+    let mut commands = Vec::new();
+    for kind in ["", "DELAY\u{1}2\u{2}", "TIMER_DELAY_SEC\u{1}9\u{2}", "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}p\u{2}"] {
+        let properties = format!("WAIT\u{1}false\u{2}{kind}");
+        commands.push(command(SEND_MESSAGE_V2, &send_fields("t", "0", &properties), "x"));
+    }
+    // A batch element: its size, magic code, body checksum, flag, body and empty properties.
+    let element = [&23_i32.to_be_bytes()[..], &[0; 12], &1_i32.to_be_bytes(), b"x", &[0; 2]].concat();
+    let mut batch = command(SEND_BATCH_MESSAGE, &send_fields("t", "0", "WAIT\u{1}false\u{2}"), element);
+    batch.ext.set("m", "true");
+    commands.push(batch);
+    for use_fast_path in [true, false] {
+        broker.send_together(&commands, use_fast_path);
+    }
+    assert_eq!(broker.replies, []);
+    broker.advance_millis(3_000);
+    assert_eq!(Vec::from_iter(broker.replies.iter().map(|(_, response)| response.code)), [12; 10]);
+}
+
+#[test]
+fn a_send_back_waits_for_a_connected_slave_but_not_for_an_absent_one() {
+    let mut broker = sync_master("");
+    broker.create_group("g");
+    send_message(&mut broker, "");
+    let send_back = || command(CONSUMER_SEND_MSG_BACK, &[("offset", "0"), ("group", "g"), ("delayLevel", "1")], "");
+    let without_slave = broker.send(send_back());
+    assert_eq!(take_response_code(&mut broker, without_slave), Some(0));
+    open_link(&mut broker, 1, 1);
+    let with_slave = broker.send(send_back());
+    assert_eq!(take_response_code(&mut broker, with_slave), None);
+    let log_end = current_log_end(&broker);
+    report_offset(&mut broker, 1, log_end);
+    assert_eq!(take_response_code(&mut broker, with_slave), Some(0));
 }
 
 #[test]
@@ -101,8 +139,8 @@ fn a_slave_timeout_leaves_the_message_stored_and_visible() {
 }
 
 #[test]
-fn by_default_a_send_waits_for_no_slave() {
-    let mut broker = sync_master("");
+fn with_one_in_sync_replica_a_send_waits_for_no_slave() {
+    let mut broker = sync_master("inSyncReplicas = 1");
     let id = send_message(&mut broker, "");
     assert_eq!(take_response_code(&mut broker, id), Some(0));
 }
