@@ -110,7 +110,7 @@ fn message(number: usize) -> NewMessage {
 fn options(root: &Path) -> Options {
     let text = format!(
         "[container]\nnamesrvAddr = \"127.0.0.1:9876\"\n\n[[broker]]\nbrokerName = \"measured\"\nlistenPort = 10911\n\
-         storePathRootDir = \"{}\"\ndiskMaxUsedSpaceRatio = 95\n",
+         storePathRootDir = \"{}\"\ndiskMaxUsedSpaceRatio = 95\nflushDiskType = \"ASYNC_FLUSH\"\n",
         root.display()
     );
     let (mut config, _warnings) =

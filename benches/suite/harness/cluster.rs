@@ -27,7 +27,11 @@ use crate::Result;
 
 /// The settings in which every broker differs from Java's defaults. Under saturation, sends wait instead of being
 /// rejected. Consumers that leave the choice between pull and POP to the broker use POP.
-const COMMON_CONF: &str = "waitTimeMillsInSendQueue=10000\ndefaultMessageRequestMode=POP\n";
+///
+/// Java and the releases of mqcontainer differ in their defaults for flushing and checksums, so all get Java's. A plan's
+/// `broker_conf` overrides them.
+const COMMON_CONF: &str = "waitTimeMillsInSendQueue=10000\ndefaultMessageRequestMode=POP\n\
+                           flushDiskType=ASYNC_FLUSH\nenabledAppendPropCRC=false\n";
 
 /// The largest `pullBatchSize` that the stock client accepts.
 const LARGE_PULL_MESSAGES: u32 = 1024;

@@ -74,13 +74,14 @@ struct ClusterFile {
 
 /// Returns the brokers' settings in the recommended cluster file, as lines of a `.conf` file.
 fn recommended_conf() -> Result<String> {
-    /// The harness places the replicas and selects their mode.
-    const KEYS_OF_HARNESS: [&str; 3] = ["hosts", "storePathRootDir", "enableDLegerCommitLog"];
+    /// The harness places the replicas.
+    const KEYS_OF_HARNESS: [&str; 2] = ["hosts", "storePathRootDir"];
     let file: ClusterFile = toml::from_str(include_str!("../../../examples/dledger.toml"))?;
     if file.hosts.len() != SERVERS || file.broker.len() != RECOMMENDED.count as usize {
         return Err("examples/dledger.toml and this part differ in their numbers of hosts or groups".into());
     }
-    let mut conf = String::new();
+    // The file relies on these defaults, which the harness replaces.
+    let mut conf = "flushDiskType=SYNC_FLUSH\nenabledAppendPropCRC=true\n".to_owned();
     for (key, value) in file.defaults.iter().filter(|(key, _)| !KEYS_OF_HARNESS.contains(&key.as_str())) {
         conf += &format!("{key}={}\n", value.as_str().map_or_else(|| value.to_string(), str::to_owned));
     }

@@ -225,8 +225,8 @@ mod tests {
             defaults.initAuthenticationUser = "file:/missing/admin"
             broker = [
                 { brokerName = "alone", hosts = ["a"], listenPort = 7000 },
-                { brokerName = "pair", hosts = ["a", "b"], master = "b", listenPort = 7010, flushDiskType = "SYNC_FLUSH" },
-                { brokerName = "x", hosts = ["b"], listenPort = 7020, limits.cpu_weight = 3 },
+                { brokerName = "pair", hosts = ["a", "b"], master = "b", listenPort = 7010 },
+                { brokerName = "x", hosts = ["b"], listenPort = 7020, limits.cpu_weight = 3, flushDiskType = "ASYNC_FLUSH" },
                 { brokerName = "y", hosts = ["b"], listenPort = 7030 },
             ]
         "#;

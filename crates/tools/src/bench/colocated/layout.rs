@@ -64,7 +64,8 @@ impl Layout {
         let hosts = replication.map_or(1, Replication::default_group_size);
         let replica = |group: u32, member: u32| {
             let mut settings = replication.map(|mode| mode.default_settings(member)).unwrap_or_default();
-            settings.extend(is_durable.then(|| ("flushDiskType", "SYNC_FLUSH".to_owned())));
+            let flush = if is_durable { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
+            settings.extend([("flushDiskType", flush.to_owned()), ("enabledAppendPropCRC", "false".to_owned())]);
             let first_host = if replication == Some(Replication::MasterSlave) { group } else { 0 };
             Replica { host: ((first_host + member) % hosts) as usize, member, settings, ..Replica::default() }
         };

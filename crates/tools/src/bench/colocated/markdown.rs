@@ -210,7 +210,7 @@ fn describe_brokers(report: &ColocatedReport) -> Vec<String> {
     let flush = if report.is_durable {
         "The brokers are durable: a send waits for an fsync (`SYNC_FLUSH`). All stores share one disk."
     } else {
-        "A send does not wait for an fsync. To measure brokers with `SYNC_FLUSH`, add `--durable`."
+        "A send does not wait for an fsync (`ASYNC_FLUSH`). To measure the default, `SYNC_FLUSH`, add `--durable`."
     };
     let brokers = format!("The loads are totals for {} brokers. {flush}", report.brokers);
     [Some(brokers), report.replication.map(describe_replication)].into_iter().flatten().collect()

@@ -36,7 +36,10 @@ impl Replication {
                 [("brokerRole", role), ("totalReplicas", size.clone()), ("inSyncReplicas", size)].into()
             }
             Replication::Dledger => Settings::new(),
-            Replication::Controller => [("allAckInSyncStateSet", "true".to_owned()), ("totalReplicas", size)].into(),
+            Replication::Controller => {
+                let all_ack = ("allAckInSyncStateSet", "true".to_owned());
+                [all_ack, ("totalReplicas", size), ("minInSyncReplicas", "2".to_owned())].into()
+            }
         }
     }
 }
