@@ -151,8 +151,7 @@ impl PullHandler<'_> {
 
     /// Returns the durability of a send, unless its slaves are offline. Each pull would then add copies and time out.
     fn attainable_durability(&self) -> Option<Durability> {
-        let wait_store_ok = true;
-        let durability = self.ha.required_durability(self.context, wait_store_ok).ok()?;
+        let durability = self.ha.required_durability(self.context).ok()?;
         (self.ha.replicated_offset(durability.replicas).0 > 0).then_some(durability)
     }
 
