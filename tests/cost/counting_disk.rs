@@ -99,6 +99,7 @@ impl Disk for Counting<HostDisk> {
         fn remove(path: &Path) -> io::Result<()>;
         fn remove_dir(path: &Path) -> io::Result<()>;
         fn create_dir(path: &Path) -> io::Result<()>;
+        fn close_to_others(dir: &Path, is_own: &dyn Fn(&str) -> bool);
         fn read_in_parallel(count: usize, read: &(dyn Fn(usize) + Sync));
         fn pause(duration: std::time::Duration);
         fn boot_id() -> Option<String>;

@@ -44,6 +44,7 @@ pub(super) fn open(disk: &dyn Disk, config: &mqcontainer_config::Controller) -> 
         }
         _ => dir_error(error),
     })?;
+    disk.close_to_others(&config.store, &|name| dir.ends_with(name));
     let mut content = read(disk, &file).map_err(dir_error)?;
     suspect_loss_if_copied(disk, &file, &mut content).map_err(dir_error)?;
     let own_member_id = config.id_of(config.me);

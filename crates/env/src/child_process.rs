@@ -143,7 +143,7 @@ impl TemporaryDir {
         loop {
             let number = NEXT.fetch_add(1, Ordering::Relaxed);
             let path = std::env::temp_dir().join(format!("{name}-{}-{number}", std::process::id()));
-            match std::fs::create_dir(&path) {
+            match super::file_modes::dir_builder().create(&path) {
                 Ok(()) => return Ok(TemporaryDir(path)),
                 // Left over from a killed process that had the same pid.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}

@@ -122,7 +122,7 @@ pub trait LockGuard: Send + Sync {}
 /// The file system.
 ///
 /// Every call may block, so callers that must not block make their calls on [`super::IoPool`]. Most errors come
-/// directly from the kernel.
+/// directly from the kernel. New files and directories give no permission to others than their owner and group.
 pub trait Disk: Send + Sync {
     /// Opens a file for reading and writing.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
@@ -169,6 +169,13 @@ pub trait Disk: Send + Sync {
 
     /// Creates a directory and its parents.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
+
+    /// Removes the permissions of other users from existing data: from the entries of `dir` whose names `is_own`
+    /// accepts, with everything below them, and from `dir` itself if it holds nothing else. Files of another owner are
+    /// left alone, and a warning is logged if data stays readable. Once that is done, a call reads only `dir` itself.
+    /// An in-memory disk has no permissions, so the default does nothing.
+    #[doc(hidden)]
+    fn close_to_others(&self, _dir: &Path, _is_own: &dyn Fn(&str) -> bool) {}
 
     /// Lists a directory sorted by name, without `lost+found`. A missing directory is treated as empty.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;

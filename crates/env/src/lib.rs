@@ -27,6 +27,7 @@ mod cluster_id;
 mod disk;
 mod entropy;
 mod fd_usage;
+mod file_modes;
 mod home_dir;
 mod host_name;
 mod local_address;
@@ -73,6 +74,8 @@ pub use disk::{
 pub use disk::{is_disk_full, is_file_damaged};
 pub use entropy::{Entropy, SystemEntropy};
 pub use fd_usage::FdUsage;
+#[doc(hidden)]
+pub use file_modes::{close_stdout_to_others, create_public_dir};
 pub use home_dir::{is_same_file, passwd_home};
 pub use host_name::host_name;
 pub use local_address::local_address;

@@ -5,6 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use super::file_modes::{close_file, create_public_dir, dir_builder, file_options};
+
 /// How far from the end of a file the start of an incomplete line is looked for.
 const INCOMPLETE_LINE_BYTES_MAX: u64 = 1 << 20;
 
@@ -18,6 +20,8 @@ pub struct RotatedFile {
     max_files: usize,
     /// Whether a line that was written only in part is removed.
     has_whole_lines: bool,
+    /// Whether only the owner and the group may use the files.
+    is_closed_to_others: bool,
     /// The current file and its length in bytes, or `None` while no file is open.
     current_file: Option<(fs::File, u64)>,
 }
@@ -31,6 +35,7 @@ impl RotatedFile {
             max_bytes,
             max_files: max_files.max(1),
             has_whole_lines: false,
+            is_closed_to_others: false,
             current_file: None,
         }
     }
@@ -42,6 +47,17 @@ impl RotatedFile {
         RotatedFile { has_whole_lines: true, ..self }
     }
 
+    /// Keeps the log from other users than its owner and group, and removes their permissions from its existing files.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn closed_to_others(self) -> RotatedFile {
+        let rotated = (1..self.max_files).map(|number| self.rotated_path(number));
+        if let Some(error) = rotated.chain([self.path.clone()]).filter_map(|path| close_file(&path).err()).last() {
+            tracing::warn!(file = %self.path.display(), %error, "other users of this machine can read this log; remove their permissions");
+        }
+        RotatedFile { is_closed_to_others: true, ..self }
+    }
+
     /// Opens the file unless it is open, creating its directory if needed.
     ///
     /// # Errors
@@ -49,10 +65,13 @@ impl RotatedFile {
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     pub fn open(&mut self) -> io::Result<()> {
         if self.current_file.is_none() {
-            if let Some(dir) = self.path.parent() {
-                fs::create_dir_all(dir)?;
+            match self.path.parent() {
+                Some(dir) if self.is_closed_to_others => dir_builder().recursive(true).create(dir)?,
+                Some(dir) => create_public_dir(dir)?,
+                None => {}
             }
-            let mut file = fs::OpenOptions::new().append(true).create(true).open(&self.path)?;
+            let mut options = if self.is_closed_to_others { file_options() } else { fs::OpenOptions::new() };
+            let mut file = options.append(true).create(true).open(&self.path)?;
             if self.has_whole_lines && matches!(remove_incomplete_line(&self.path, &file), Ok(false)) {
                 file.write_all(b"\n")?;
             }

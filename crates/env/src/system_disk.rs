@@ -14,12 +14,13 @@ use parking_lot::Mutex;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, SeekFrom};
 
 use super::disk::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, SpacePool, Volume};
+use super::file_modes::{self, create_file, dir_builder, file_options};
 use super::space_pool::{EXT4, XFS, file_system_kind};
 use super::unit_sandbox::explain_read_error;
 
 /// A directory that listings omit. Every ext file system has one at its mount point, which may be any directory of a
 /// store. It must not be mistaken for a topic's directory, and only the root user may read or move it.
-const LOST_FOUND: &str = "lost+found";
+pub(super) const LOST_FOUND: &str = "lost+found";
 
 /// Size limit of `Disk::read`. A larger metadata file cannot have been written by a broker.
 const SMALL_FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
@@ -39,7 +40,7 @@ pub struct SystemDisk;
 impl Disk for SystemDisk {
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        let mut options = fs::OpenOptions::new();
+        let mut options = file_options();
         options.read(true).write(true);
         if let OpenMode::Create { .. } = mode {
             options.create(true);
@@ -85,7 +86,7 @@ impl Disk for SystemDisk {
     fn replace(&self, path: &Path, content: &[u8], backup_path: Option<&Path>) -> io::Result<()> {
         let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
         let temporary = with_suffix(path, ".new");
-        let mut file = fs::File::create(&temporary)?;
+        let mut file = create_file(&temporary)?;
         file.write_all(content)?;
         file.sync_all()?;
         if let Some(backup_path) = backup_path
@@ -96,7 +97,7 @@ impl Disk for SystemDisk {
             self.remove(&link)?;
             if fs::hard_link(path, &link).is_err() {
                 // Some file systems, such as FAT and shared directories of virtual machines, have no hard links.
-                let mut copy = fs::File::create(&link)?;
+                let mut copy = create_file(&link)?;
                 io::copy(&mut fs::File::open(path)?, &mut copy)?;
                 copy.sync_all()?;
             }
@@ -139,9 +140,14 @@ impl Disk for SystemDisk {
         }
     }
 
-    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path)
+        dir_builder().recursive(true).create(path)
+    }
+
+    fn close_to_others(&self, dir: &Path, is_own: &dyn Fn(&str) -> bool) {
+        if let Err(error) = file_modes::close_dir(dir, is_own) {
+            tracing::warn!(dir = %dir.display(), %error, "other users of this machine can read this data; remove their permissions");
+        }
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
@@ -489,7 +495,7 @@ impl SystemLock {
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn exclusive(path: &Path, dir_lock: Option<DirLock>) -> io::Result<SystemLock> {
         if !path.exists() {
-            fs::File::create(path)?;
+            create_file(path)?;
         }
         let in_process_lock = InProcessLock::acquire(path)?;
         let mut file = fs::OpenOptions::new().read(true).write(true).open(path)?;

@@ -35,6 +35,7 @@ impl Disk for HostDisk {
         fn remove(path: &Path) -> io::Result<()>;
         fn remove_dir(path: &Path) -> io::Result<()>;
         fn create_dir(path: &Path) -> io::Result<()>;
+        fn close_to_others(dir: &Path, is_own: &dyn Fn(&str) -> bool);
         fn list(path: &Path) -> io::Result<Vec<DirEntry>>;
         fn list_dirs(path: &Path) -> io::Result<Vec<String>>;
         fn allocated_bytes(dir: &Path) -> io::Result<u64>;

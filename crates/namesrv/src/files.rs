@@ -81,7 +81,10 @@ impl Files {
         // If the directory is missing, there is no data to protect yet. The first write creates it and takes the lock.
         if self.kv_config_path.parent().is_none_or(|dir| self.disk.exists(dir)) {
             match self.try_lock_files() {
-                Ok(lock) => state.lock = Some(lock),
+                Ok(lock) => {
+                    state.lock = Some(lock);
+                    self.close_to_others();
+                }
                 Err(error) => {
                     let path = self.kv_config_path.display();
                     tracing::warn!(%path, %error, "changes of the key-value configuration will not be kept");
@@ -147,6 +150,14 @@ impl Files {
         }
         *state = LockState { lock: Some(lock), contents_at_startup: Contents::default() };
         Ok(())
+    }
+
+    /// Removes the permissions of other users from the files, whose names all begin with that of `kvConfigPath`.
+    fn close_to_others(&self) {
+        let own_name = self.kv_config_path.file_name().and_then(|name| name.to_str());
+        let (Some(dir), Some(own_name)) = (self.kv_config_path.parent(), own_name) else { return };
+        let is_own = |name: &str| name.strip_prefix(own_name).is_some_and(|it| it.is_empty() || it.starts_with('.'));
+        self.disk.close_to_others(dir, &is_own);
     }
 
     fn try_lock_files(&self) -> io::Result<Box<dyn LockGuard>> {

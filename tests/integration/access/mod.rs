@@ -12,6 +12,7 @@ mod closed_cluster;
 mod every_request;
 mod expiring_groups;
 mod explain;
+mod file_modes;
 mod forwarded_creation;
 mod handover;
 mod http;

@@ -198,6 +198,13 @@ async fn store_files_replace_the_tables_and_queues_of_a_store() -> TestResult<()
     shell.await_messages("t", 3);
     Consumer::new(&broker, "g").commit("t", 2).await;
     let exported = shell.ok(&format!("definitions export --with-passwords {AS_ROOT}"));
+    for (option, expected_mode) in [("--with-passwords", 0o660), ("--without-users", 0o664)] {
+        let output = fs::File::create(running.file("export.toml"))?;
+        output.set_permissions(fs::Permissions::from_mode(0o664))?;
+        let mut command = shell.command(&format!("definitions export {option} {AS_ROOT}"));
+        assert!(command.stdout(output.try_clone()?).status()?.success());
+        assert_eq!(output.metadata()?.permissions().mode() & 0o777, expected_mode, "{option}");
+    }
     let files = running.file("files");
     let line = format!("definitions export --broker a --store-files {}/", files.display());
     shell.run(&line).expect(FAILED, "connect as a super user");

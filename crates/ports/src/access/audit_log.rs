@@ -34,7 +34,7 @@ impl AuditLog {
     /// The file cannot be opened, or its writer thread cannot be started.
     pub fn start(file: Option<RotatedFile>, env: &Env) -> io::Result<AuditLog> {
         let start_writer = |file: RotatedFile| {
-            let mut file = file.with_whole_lines();
+            let mut file = file.with_whole_lines().closed_to_others();
             file.open()?;
             // The closure formats the notice that replaces the lines dropped while the writer's queue was full.
             Output::start_file("audit", file, |lines| format!("{{\"dropped_lines\":{lines}}}\n"))

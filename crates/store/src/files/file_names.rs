@@ -114,6 +114,13 @@ pub fn select(predicate: impl Fn(&Entry) -> bool) -> impl Iterator<Item = &'stat
     ENTRIES.iter().filter(move |entry| predicate(entry)).map(|entry| entry.name)
 }
 
+/// Returns whether `name` is that of an entry, or of a temporary or previous version of one.
+pub(crate) fn is_entry(name: &str) -> bool {
+    let name =
+        [".new", ".tmp", ".bak"].into_iter().fold(name, |name, suffix| name.strip_suffix(suffix).unwrap_or(name));
+    ENTRIES.iter().any(|entry| entry.name == name)
+}
+
 /// The content of `BOOT_MARKER` after recovery has erased data that may have been acknowledged.
 pub const BOOT_MARKER_TRUNCATED: &[u8] = b"truncated";
 

@@ -1,6 +1,6 @@
 //! The store's files and directories: the table of those in the root (`file_names`), the names below them (`layout`;
-//! Java: `StorePathConfigHelper`), the cache of open files (`open_files`) and the ownership marker, a file that ties a
-//! directory to one broker (`owner`).
+//! Java: `StorePathConfigHelper`), the cache of open files (`open_files`), who may read them (`permissions`) and the
+//! ownership marker, a file that ties a directory to one broker (`owner`).
 //!
 //! Invariants:
 //!
@@ -13,3 +13,4 @@ pub mod file_names;
 pub mod layout;
 pub(super) mod open_files;
 pub mod owner;
+pub(crate) mod permissions;

@@ -25,6 +25,7 @@ use crate::disk_space::{Disks, reserve};
 use crate::dispatch::reput::Reput;
 use crate::error::Error;
 use crate::files::owner::check_and_record_owner;
+use crate::files::permissions::close_to_others;
 use crate::options::Options;
 use crate::recovery::execute::{RecoveredStore, RecoveryTarget, execute};
 use crate::recovery::scan::scan;
@@ -117,6 +118,7 @@ impl Store {
             disk.create_dir(dir).map_err(Error::io("create", dir))?;
         }
         let lock = lock_store(options, disk.as_ref())?;
+        close_to_others(store_options, disk.as_ref());
         // A replica quarantines log data by copying it aside before a truncation. If a crash interrupted that, delete
         // the incomplete copy.
         remove_incomplete_quarantine(disk.as_ref(), &store_options.root);

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap_complete::Shell;
-use mqcontainer_env::{Disk, SystemDisk};
+use mqcontainer_env::create_public_dir;
 
 use super::{Error, Output};
 
@@ -38,6 +38,6 @@ pub(super) fn man(arguments: &ManArguments, command_line: clap::Command, out: &m
         clap_mangen::Man::new(command_line.disable_help_subcommand(true)).render(&mut page).map_err(Error::Output)?;
         return out.raw(&page);
     };
-    let written = SystemDisk.create_dir(dir).and_then(|()| clap_mangen::generate_to(command_line, dir));
+    let written = create_public_dir(dir).and_then(|()| clap_mangen::generate_to(command_line, dir));
     written.map_err(|error| Error::Failed(format!("cannot write to {}: {error}", dir.display())))
 }

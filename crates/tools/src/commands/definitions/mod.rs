@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use mqcontainer_admin::definitions::{ClusterDefinitions, Document, Kind, Plan, PlanOptions, Review};
 use mqcontainer_admin::{AdminClient, Broker, Scope};
+use mqcontainer_env::close_stdout_to_others;
 use serde_json::json;
 
 use self::changes::ApplyOptions;
@@ -122,6 +123,10 @@ async fn export(arguments: Export, admin: &AdminClient, out: &mut Output) -> Res
         return Err(Error::Failed(format!(
             "the brokers do not reveal the password of {user}; connect as a super user"
         )));
+    }
+    let has_users = kinds.iter().any(|kind| kind.is_access_control() && !document.entries(*kind).is_empty());
+    if has_users && let Err(error) = close_stdout_to_others() {
+        out.note(format!("warning: other users of this machine can read the output file: {error}"));
     }
     file::print(&document, out)
 }
