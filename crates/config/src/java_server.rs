@@ -27,6 +27,8 @@ pub(super) const NO_FILE: &str = "command line";
 
 /// The environment variable that sets the HTTP listen address of a process that has no `container.toml`.
 const HTTP_VARIABLE: &str = "MQCONTAINER_HTTP_LISTEN";
+/// The same for `host_names` of `[http]`.
+const HOST_NAMES_VARIABLE: &str = "MQCONTAINER_HTTP_HOST_NAMES";
 /// The `brokerName` in Java's stock `broker.conf`. The broker of a Proxy in local mode gets it if there is no broker
 /// file.
 const STOCK_BROKER_NAME: &str = "broker-a";
@@ -173,10 +175,14 @@ fn take_http_table(document: &mut Document, host_env: &HostEnv) -> Option<RawTab
     let bind = tables_with_bind.filter_map(|table| proxy::text_value(table, "bindAddress")).next().map(str::to_owned);
     let tables = [standalone_broker, proxy, container, namesrv, controller].into_iter().flatten();
     let from_files: Vec<RawEntry> = tables.filter_map(|table| take_exporter_address(table, bind.as_deref())).collect();
-    let from_environment = (host_env.var)(HTTP_VARIABLE).filter(|address| !address.is_empty());
-    let from_environment = from_environment.map(|it| properties_entry("listen", &it, non_file_location(HTTP_VARIABLE)));
-    let listen = from_environment.or_else(|| from_files.into_iter().next())?;
-    Some(RawTable { location: listen.location.clone(), entries: vec![listen] })
+    let from_environment = |key: &str, variable: &str| {
+        let value = (host_env.var)(variable).filter(|value| !value.is_empty())?;
+        Some(properties_entry(key, &value, non_file_location(variable)))
+    };
+    let listen = from_environment("listen", HTTP_VARIABLE).or_else(|| from_files.into_iter().next())?;
+    let location = listen.location.clone();
+    let entries = [listen].into_iter().chain(from_environment("host_names", HOST_NAMES_VARIABLE)).collect();
+    Some(RawTable { location, entries })
 }
 
 /// If `table` turns on the Prometheus exporter, removes the exporter's keys and returns its address as an entry for the

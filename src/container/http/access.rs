@@ -18,9 +18,14 @@ pub(super) enum AuthOutcome {
     Invalid { user: Option<String> },
 }
 
+/// Returns whether a request from `source` is admitted only with a password.
+pub(super) fn needs_password(security: &Security, source: IpAddr) -> bool {
+    security.http.requires_credentials && !security.http.unsigned_addresses.contains(source)
+}
+
 /// Authenticates a request from `source` with this `Authorization` header, which is empty if there is none.
 pub(super) fn authenticate(security: &Security, source: IpAddr, authorization: &str) -> AuthOutcome {
-    if !security.http.requires_credentials || security.http.unsigned_addresses.contains(source) {
+    if !needs_password(security, source) {
         return AuthOutcome::Admitted;
     }
     if authorization.is_empty() {

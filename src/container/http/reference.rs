@@ -113,7 +113,7 @@ const ROUTES: &[Route] = &[
         handler: Handler::Ui,
         summary: None,
         purpose: "The [status page](../operations/status-page.md). Its scripts and styles are below this path.",
-        statuses: &[(200, "Always.")],
+        statuses: &[(200, "The host name is known.")],
         format: "HTML.",
     },
     Route {
@@ -213,7 +213,8 @@ A container serves these paths if its configuration has an `[http]` table. [Moni
 explains how to use them. The server accepts GET and HEAD. Other methods get status 405, and unknown paths get 404.
 
 If the port [requires credentials](../security/ports.md#http), a request without valid ones gets 401. `/livez`,
-`/readyz` and `/servingz` stay open, but `/readyz` then returns only its status and one line.
+`/readyz` and `/servingz` stay open, but `/readyz` then returns only its status and one line. Otherwise, `/ui` and the
+paths below `/api` get 403 under an [unknown host name](../operations/status-page.md#access).
 
 This page is generated from the code by `UPDATE_DOCS=1 cargo test --test repo generated_docs`.
 ";

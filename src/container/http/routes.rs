@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::access::{self, AuthOutcome};
 use super::api::Api;
+use super::host_names::{self, HostNames};
 use super::messages::Messages;
 use super::reference::{self, Handler};
 use super::scrape::{Detail, Scraper};
@@ -31,6 +32,7 @@ pub(crate) struct ContainerRoutes {
     /// Collects the metrics. It also provides the Controller and the audit log.
     pub(super) scraper: Scraper,
     security: Security,
+    host_names: HostNames,
     api: Api,
     messages: Messages,
     /// Whether `/servingz?replicas=ready` has ever succeeded.
@@ -44,6 +46,7 @@ impl ContainerRoutes {
             registrar: scraper.registrar.clone(),
             env: scraper.env.clone(),
             security: scraper.config.security.clone(),
+            host_names: HostNames::new(&scraper.config, &mqcontainer_env::host_name()),
             messages: Messages::new(&scraper),
             has_been_ready: AtomicBool::new(false),
             scraper,
@@ -95,6 +98,26 @@ impl ContainerRoutes {
             reason: Some(reason.to_owned()),
             ..AuditRecord::new("http", source, AuditVerdict::Refused)
         });
+    }
+
+    /// Refuses a request for the status page or its API that a foreign web page may have made. Such a page does not
+    /// know the port's password. Probes and scrapers use names that no file lists, so their paths accept any.
+    fn refuse_foreign_host(&self, handler: Handler, request: HttpRequest<'_>) -> Option<HttpResponse> {
+        let is_guarded = matches!(handler, Handler::Ui | Handler::Messages | Handler::Api)
+            && !access::needs_password(&self.security, request.source);
+        if !is_guarded || self.host_names.contains(request.host) {
+            return None;
+        }
+        // The record has neither the name nor the path, so that varying them cannot flood the log.
+        self.scraper.access.audit().record(AuditRecord {
+            reason: Some("unknown host name".to_owned()),
+            ..AuditRecord::new("http", request.source, AuditVerdict::Refused)
+        });
+        let (content_type, body) = match handler {
+            Handler::Ui => (HttpResponse::TEXT, host_names::REFUSAL.to_owned()),
+            _ => (HttpResponse::JSON, json!({ "error": host_names::REFUSAL }).to_string()),
+        };
+        Some(HttpResponse { status: 403, content_type, body: (body + "\n").into() })
     }
 
     /// Handles `/readyz`, with one line for each broker, the Controller and each NameServer. An unreachable NameServer
@@ -209,7 +232,11 @@ impl http::Routes for ContainerRoutes {
                 content_type: HttpResponse::TEXT,
                 body: body.to_owned().into(),
             };
-            let response = match reference::handler_for(request.path)? {
+            let handler = reference::handler_for(request.path)?;
+            if let Some(refusal) = self.refuse_foreign_host(handler, request) {
+                return Some(refusal);
+            }
+            let response = match handler {
                 Handler::Index if http::accept_quality(request.accept, "text/html") > 0.0 => ui::redirect_from_index(),
                 Handler::Ui => ui::file_response(request.path)?,
                 Handler::Messages => self.messages.respond(request).await,

@@ -26,8 +26,12 @@ async fn start(lines: &str) -> TestResult<TestContainer> {
 
 /// Returns the whole response to a GET request with this `Authorization` header.
 async fn get(running: &TestContainer, path: &str, authorization: &str) -> TestResult<String> {
+    get_with_headers(running, path, &format!("Authorization: {authorization}")).await
+}
+
+async fn get_with_headers(running: &TestContainer, path: &str, headers: &str) -> TestResult<String> {
     let mut stream = TcpStream::connect(running.container.http_address().ok_or("no HTTP port")?).await?;
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nAuthorization: {authorization}\r\n\r\n").as_bytes()).await?;
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n{headers}\r\n\r\n").as_bytes()).await?;
     let mut text = String::new();
     tokio::time::timeout(DEADLINE, stream.read_to_string(&mut text)).await??;
     Ok(text)
@@ -91,5 +95,27 @@ async fn both_passwords_work_during_a_rotation() -> TestResult<()> {
     }
     assert!(get(&running, "/metrics", &basic("node:next")).await?.starts_with("HTTP/1.0 401"));
     running.stop().await;
+    Ok(())
+}
+
+#[apply(simulated_test!)]
+async fn without_a_password_the_page_and_its_api_refuse_a_foreign_host_name() -> TestResult<()> {
+    const FOREIGN: &str = "Host: foreign.example:5557";
+    const PATHS: [&str; 6] =
+        ["/ui", "/ui/api.js", "/api/v1/topics", "/api/v1/config", "/api/v1/cluster/topics", "/api/messages/access"];
+    let open = TestContainer::start_showing_messages(tempfile::tempdir()?, &broker_table("a", free_port())).await?;
+    let (closed, exempt) = (start("").await?, start("http.unsigned_addresses = \"127.0.0.1\"").await?);
+    let with_password = format!("{FOREIGN}\r\nAuthorization: {}", basic("monitor:pass:word"));
+    let is_refused = |response: String| response.starts_with("HTTP/1.0 403") && response.contains("host_names");
+    for path in PATHS {
+        assert!(is_refused(get_with_headers(&open, path, FOREIGN).await?), "{path}");
+        assert!(!is_refused(get_with_headers(&open, path, "Host: localhost:5557").await?), "{path}");
+        assert!(!is_refused(get_with_headers(&closed, path, &with_password).await?), "{path}");
+        // An exempt address has not had its password checked.
+        assert!(is_refused(get_with_headers(&exempt, path, &with_password).await?), "{path}");
+    }
+    for path in ["/livez", "/readyz", "/metrics"] {
+        assert!(get_with_headers(&open, path, FOREIGN).await?.starts_with("HTTP/1.0 200"), "{path}");
+    }
     Ok(())
 }

@@ -165,7 +165,8 @@ pub(super) const HTTP: &[Key] = &[
         "host_names",
         Kind::List(';'),
         "",
-        "Names under which the page shows messages without credentials, besides localhost and IP addresses.",
+        "Further names under which the status page and /api respond without a password, such as that of an ingress. IP \
+         addresses, localhost and the names that the file gives this container need no entry.",
     ),
 ];
 

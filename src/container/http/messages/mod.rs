@@ -30,6 +30,7 @@ use tokio::sync::Semaphore;
 
 use self::policy::Refusal;
 use self::query::Query;
+use super::access;
 use super::cluster_state::ClusterState;
 use super::scrape::Scraper;
 
@@ -122,8 +123,8 @@ impl Messages {
         };
         // An unverified name is left out, because it may be a password that was typed into the wrong field.
         let broker_user = parse_basic_header(request.broker_authorization).filter(|_| viewer.is_authenticated());
-        let port_user =
-            parse_basic_header(request.authorization).filter(|_| policy::has_port_password(&self.config, &request));
+        let port_user = parse_basic_header(request.authorization)
+            .filter(|_| access::needs_password(&self.config.security, request.source));
         let user = broker_user.or(port_user).map(|credentials| credentials.access_key);
         let reason = match &result {
             Err(Failure::Refused(refusal)) => Some(refusal.to_string()),

@@ -1,12 +1,10 @@
 //! Decides whether a request that the HTTP port has admitted may read messages, and with which credentials.
 
-use hyper::http::uri::Authority;
 use mqcontainer_auth::{Credentials, parse_basic_header};
 use mqcontainer_config::Config;
 use mqcontainer_config::advice::Advice;
 use mqcontainer_env::ClientAuth;
 use mqcontainer_observe::http::HttpRequest;
-use mqcontainer_protocol::host_port::HostPort;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
@@ -18,8 +16,6 @@ pub(super) enum Refusal {
     NoCredentials,
     #[error("messages are never read with the container's credentials; to add a user, see {}", Advice::user_help())]
     ContainerCredentials,
-    #[error("this host name is not listed in host_names of [http]; add it there, or use the IP address")]
-    UnknownHost,
 }
 
 /// Returns whether credentials may be sent over the connection of `request`.
@@ -36,7 +32,9 @@ pub(super) fn admit(
     request: &HttpRequest<'_>,
 ) -> Result<Option<Credentials>, Refusal> {
     let Config { http, security, tls, .. } = config;
-    let http = http.as_ref().filter(|http| http.shows_messages).ok_or(Refusal::Disabled)?;
+    if !http.as_ref().is_some_and(|http| http.shows_messages) {
+        return Err(Refusal::Disabled);
+    }
     // A viewer must not get past a check of client certificates merely because the container does.
     let uses_client_certificates =
         tls.server.client_auth == ClientAuth::Require || (tls.is_enabled && tls.client.identity.is_some());
@@ -51,24 +49,8 @@ pub(super) fn admit(
         }
         Some(given) => Ok(Some(given)),
         None if needs_user => Err(Refusal::NoCredentials),
-        None if has_port_password(config, request) || is_own_host(request.host, &http.host_names) => Ok(None),
-        None => Err(Refusal::UnknownHost),
+        None => Ok(None),
     }
-}
-
-/// Returns whether the port has verified the `Authorization` header of a request that it has admitted.
-pub(super) fn has_port_password(config: &Config, request: &HttpRequest<'_>) -> bool {
-    let port = &config.security.http;
-    port.requires_credentials && !port.unsigned_addresses.contains(request.source)
-}
-
-/// Guards against DNS rebinding, in which a foreign web page points its own name at this port to read the responses.
-fn is_own_host(header: &str, host_names: &[String]) -> bool {
-    let Ok(authority) = header.parse::<Authority>() else { return false };
-    let host = authority.host();
-    HostPort::without_port(host).ip().is_some()
-        || host.eq_ignore_ascii_case("localhost")
-        || host_names.iter().any(|name| name.eq_ignore_ascii_case(host))
 }
 
 #[cfg(test)]
@@ -103,22 +85,14 @@ mod tests {
     }
 
     #[test]
-    fn without_credentials_the_host_must_be_known() {
-        let open = config("show_messages = true\nhost_names = ['mq.example']");
-        for host in ["localhost", "127.0.0.1:1", "[::1]:5557", "MQ.example:443"] {
-            assert_eq!(admit(&open, false, &HttpRequest { host, ..REMOTE }), Ok(None), "{host}");
-        }
-        for host in ["", "other.example", "localhost.example", "127.0.0.1.example:1", "x.mq.example"] {
-            let request = HttpRequest { host, authorization: ANN, ..LOCAL };
-            assert_eq!(admit(&open, false, &request), Err(Refusal::UnknownHost), "{host}");
-        }
+    fn the_password_of_the_port_needs_tls_beyond_loopback() {
+        assert_eq!(admit(&config("show_messages = true"), false, &REMOTE), Ok(None));
         let closed = config(
             "show_messages = true\n[security]\nhttp.require_credentials = true\nhttp.user = 'monitor'\n\
              http.password = 'long-enough'\nhttp.unsigned_addresses = '127.0.0.1'",
         );
-        let host = "other.example";
-        assert_eq!(admit(&closed, false, &HttpRequest { host, ..LOCAL }), Err(Refusal::UnknownHost));
-        assert_eq!(admit(&closed, false, &HttpRequest { host, is_encrypted: true, ..REMOTE }), Ok(None));
+        assert_eq!(admit(&closed, false, &LOCAL), Ok(None));
+        assert_eq!(admit(&closed, false, &HttpRequest { is_encrypted: true, ..REMOTE }), Ok(None));
         assert_eq!(admit(&closed, false, &REMOTE), Err(Refusal::Plaintext));
     }
 
