@@ -32,7 +32,7 @@ fuzz_target!(|input: (u8, String, String, Vec<u8>)| {
         cores: 1,
     };
     let key = KEYS[usize::from(key_index) % KEYS.len()];
-    let text = format!("brokerName=a\nauthenticationEnabled=true\n{key}={value}\n");
+    let text = format!("brokerName=a\nauthenticationEnabled=true\nauthorizationEnabled=true\n{key}={value}\n");
     let signing_proxy = r#"{"enableAclRpcHookForClusterMode": true}"#;
     for (file, text) in [
         ("broker.conf", &*text),

@@ -7,7 +7,7 @@ use mqcontainer_config::advice::Invocation;
 
 /// The clap ids of the options that select a cluster or say how to reach it. The password is never printed.
 const CONNECTION_OPTIONS: [&str; 6] = ["namesrv", "connection", "access_key", "tls_ca", "tls_cert", "tls_key"];
-const CONNECTION_FLAGS: [&str; 2] = ["tls", "tls_verify_host_name"];
+const CONNECTION_FLAGS: [&str; 3] = ["tls", "tls_verify_host_name", "tls_accept_any_server"];
 
 /// Returns the invocation of a command, which is followed by others in the same directory. `file` is the value of `-c`.
 pub(super) fn of_command(matches: &ArgMatches, file: Option<&Path>) -> Invocation {

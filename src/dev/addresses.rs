@@ -13,11 +13,12 @@ use super::preset::Ports;
 const CONFIG_VARIABLE: &str = "MQCONTAINER_DEV_CONFIG";
 
 /// The variables with which the user's shell selects another cluster, or logs in to it.
-const OTHER_CLUSTER_VARIABLES: [&str; 8] = [
+const OTHER_CLUSTER_VARIABLES: [&str; 9] = [
     "MQCONTAINER_ACCESS_KEY",
     "MQCONTAINER_CONNECTION",
     "MQCONTAINER_SECRET_KEY",
     "MQCONTAINER_TLS",
+    "MQCONTAINER_TLS_ACCEPT_ANY_SERVER",
     "MQCONTAINER_TLS_CA",
     "MQCONTAINER_TLS_CERT",
     "MQCONTAINER_TLS_KEY",

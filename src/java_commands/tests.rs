@@ -200,7 +200,8 @@ fn system_properties_apply_and_heap_options_are_ignored() {
         ("JAVA_OPT", "-Xms2g -Duser.home=/first -Dtls.server.mode=enforcing -Drocketmq.home.dir=/opt/mq"),
         (
             "JAVA_OPT_EXT",
-            "-server -Duser.home=/opt -Drocketmq.broker.diskSpaceWarningLevelRatio=0.88 -Dfile.encoding=x",
+            "-server -Duser.home=/opt -Drocketmq.broker.diskSpaceWarningLevelRatio=0.88 -Dfile.encoding=x \
+             -Dtls.client.authServer=false",
         ),
     ];
     let (config, warnings) = try_load(Broker, "", &[], &vars).unwrap();
@@ -241,6 +242,8 @@ fn only_the_ports_that_java_opens_are_opened_unless_metrics_are_enabled() {
         r#"{"metricsExporterType": "PROM", "metricsPromExporterPort": 7, "metricsPromExporterHost": "localhost"}"#;
     assert_eq!(http_address(Proxy, "-pc /f", json, &[NAMESRV_ADDR]), "127.0.0.1:7");
     assert_eq!(http_address(NameServer, "", "", &[("MQCONTAINER_HTTP_LISTEN", "0.0.0.0:8")]), "0.0.0.0:8");
+    let vars = [("MQCONTAINER_HTTP_LISTEN", "127.0.0.1:8"), ("MQCONTAINER_HTTP_HOST_NAMES", "a.example;b")];
+    assert_eq!(load(NameServer, "", &[], &vars).http.unwrap().host_names, ["a.example", "b"]);
 }
 
 #[test]

@@ -15,7 +15,7 @@ const ORDERS: [&str; 6] = ["bca", "cba", "bac", "cab", "abc", "acb"];
 
 /// Requires users, but not TLS, whose handshakes time out on a busy machine.
 const USERS: &str = "security = { access_key = 'container', secret_key = 'the-secret-of-this-test' }\n\
-                     defaults.authenticationEnabled = true";
+                     defaults.authenticationEnabled = true\ndefaults.authorizationEnabled = false";
 
 /// By this time, two hosts have stopped waiting for the third and have held any election that they are going to hold.
 const LAST_HOST_DELAY: Duration = FOUNDING_WAIT.saturating_add(Duration::from_secs(5));

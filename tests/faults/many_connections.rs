@@ -3,12 +3,12 @@
 use std::sync::atomic::Ordering;
 
 use mqcontainer::protocol::command::Command;
-use mqcontainer::remoting::{Limits, TlsClientOptions};
+use mqcontainer::remoting::Limits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 
 use crate::support::remoting::*;
-use crate::support::tls::{responds, test_client};
+use crate::support::tls::{any_server, responds, test_client};
 use crate::support::{self, TestContainer, TestResult, has_open_files};
 
 /// Enough for all these tests at once. Both ends of every connection are in this process.
@@ -76,7 +76,7 @@ async fn stalled_handshakes_are_evicted_and_delay_neither_clients_nor_the_shutdo
         return Ok(());
     }
     let running = TestContainer::start("").await?;
-    let (options, mut stalled) = (TlsClientOptions::default(), Vec::new());
+    let (options, mut stalled) = (any_server(), Vec::new());
     let established = test_client(Some(&options));
     established.call_any_code(&running.namesrv, Default::default()).await?;
     for _ in 0..HANDSHAKES_MAX + 50 {

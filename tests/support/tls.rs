@@ -50,6 +50,13 @@ fn pem(label: &str, der: &[u8]) -> String {
     format!("-----BEGIN {label}-----\n{base64}\n-----END {label}-----\n")
 }
 
+/// Returns the options of a client that accepts a container's self-signed certificate.
+pub fn any_server() -> TlsClientOptions {
+    let mut options = TlsClientOptions::default();
+    options.accepts_any_server = true;
+    options
+}
+
 /// Returns a client that uses TLS with `options`, or plaintext without them.
 pub fn test_client(options: Option<&TlsClientOptions>) -> TestClient {
     TestClient::over(&Transport::with_tls(Limits::default(), options.map(|options| TlsClient::new(options).unwrap())))

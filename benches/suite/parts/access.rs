@@ -27,7 +27,7 @@ pub fn run(suite: &Suite) -> Result {
     let without_acl = suite.ok_or_report(MQCONTAINER, suite.plan(MQCONTAINER).start()).inspect(Cluster::suspend);
     let java = suite.java();
     if let Some(java) = java {
-        let load = |seconds| java.send_with(Load::Saturated, seconds, "--tls");
+        let load = |seconds| java.send_with(Load::Saturated, seconds, "--tls-accept-any-server");
         java.while_running(&mut || suite.warm_up("Java's TLS", 300_000, load))?;
     }
     let with_acl = suite.ok_or_report(MQCONTAINER, start_with_acl(suite.plan(MQCONTAINER))).inspect(Cluster::suspend);
@@ -39,7 +39,8 @@ pub fn run(suite: &Suite) -> Result {
         |cluster, column| {
             // By default, a broker accepts both TLS and plaintext.
             let has_acl = cluster.plan.generator_options == AS_PRODUCER;
-            let cases: &[(&str, &str)] = if has_acl { &[("ACL", "")] } else { &[(UNPROTECTED, ""), ("TLS", "--tls")] };
+            let cases: &[(&str, &str)] =
+                if has_acl { &[("ACL", "")] } else { &[(UNPROTECTED, ""), ("TLS", "--tls-accept-any-server")] };
             for (protection, options) in cases {
                 for (name, load) in [("synchronous", Load::Synchronous), ("saturated", Load::Saturated)] {
                     let measured = cluster.send_with(load, suite.options.seconds, options)?;

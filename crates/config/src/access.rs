@@ -157,6 +157,13 @@ fn check_enable_keys(values: &Values, diagnostics: &mut Diagnostics) {
              authorizationEnabled to use ACL 2.0 alone"
         );
         diagnostics.errors.push(contradiction(v1_key, message));
+    } else if authenticates && !values.is_set("authorizationEnabled") {
+        // Neither default is safe: false lets every user do everything, and true would refuse the clients of a file
+        // that was written for Java, whose users need no policies.
+        let message = "authenticationEnabled also needs authorizationEnabled: set it to true, so that a user may do \
+                       only what its policies allow, or to false, so that every user may also delete topics and change \
+                       users";
+        diagnostics.errors.push(contradiction("authenticationEnabled", message.to_owned()));
     }
     let quotas = quotas::limits(values);
     let has_user_quotas = !quotas.send.users.is_unlimited() || !quotas.receive.users.is_unlimited();

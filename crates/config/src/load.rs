@@ -250,7 +250,8 @@ pub(super) fn build(
     warn_overridden_name_servers(&container, &brokers, &mut diagnostics.warnings);
     let http = build_http(document, diagnostics);
     let uses_tls = use_tls_setting(document, &container, namesrv.as_ref(), controller.as_ref(), &brokers);
-    let tls = tls::build(document.tls.as_ref(), file_start, uses_tls, host_env, diagnostics)?;
+    let has_peers = !brokers.is_empty() || controller.is_some() || document.proxy.is_some();
+    let tls = tls::build(document.tls.as_ref(), file_start, uses_tls, has_peers, host_env, diagnostics)?;
     let proxy = document.proxy.as_ref().and_then(|table| proxy::build(table, &container, &tls, host_env, diagnostics));
     let proxy = proxy.map(|proxy| proxy_with_name_servers(proxy, &mut container, document, diagnostics));
     if proxy::is_proxy_only(document) {

@@ -2,7 +2,7 @@
 //! from that file, from the `-D` options in its environment, and from `tls.properties`.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use mqcontainer_auth::Secret;
@@ -24,6 +24,7 @@ const DEFAULT_CONFIG_FILE: &str = "/etc/rocketmq/tls.properties";
 const TEST_MODE_KEY: &str = "test.mode.enable";
 const SERVER_TRUST_FILE_KEY: &str = "server.trustCertPath";
 const CLIENT_TRUST_FILE_KEY: &str = "client.trustCertPath";
+const VERIFY_SERVER_KEY: &str = "client.authServer";
 const CERTIFICATE_FILE_KEYS: [&str; 4] =
     ["server.certPath", SERVER_TRUST_FILE_KEY, "client.certPath", CLIENT_TRUST_FILE_KEY];
 /// The warning for a port that requires client certificates but also accepts plaintext.
@@ -61,8 +62,8 @@ impl Tls {
         let file_start = SourceLocation { file: Path::new("environment").into(), line: 1 };
         let document = gather_java_keys(Document::default(), &file_start, host_env);
         let mut diagnostics = Diagnostics::default();
-        let uses_tls = None;
-        let tls = build(document.tls.as_ref(), &file_start, uses_tls, host_env, &mut diagnostics);
+        let (uses_tls, has_peers) = (None, false);
+        let tls = build(document.tls.as_ref(), &file_start, uses_tls, has_peers, host_env, &mut diagnostics);
         Ok((diagnostics.errors.into_result(tls)?, diagnostics.warnings))
     }
 
@@ -125,11 +126,13 @@ fn without_prefix(entry: RawEntry) -> Option<RawEntry> {
 }
 
 /// Builds the TLS settings. `uses_tls` is the value of `useTLS`, if it is set, and becomes the default of `enable`.
-/// `file_start` is the location that errors name if there is no `[tls]` table. Returns `None` if a value is invalid.
+/// `has_peers` says whether the process runs a server that connects to others. `file_start` is the location that errors
+/// name if there is no `[tls]` table. Returns `None` if a value is invalid.
 pub(super) fn build(
     table: Option<&RawTable>,
     file_start: &SourceLocation,
     uses_tls: Option<bool>,
+    has_peers: bool,
     host_env: &HostEnv,
     diagnostics: &mut Diagnostics,
 ) -> Option<Tls> {
@@ -152,7 +155,7 @@ pub(super) fn build(
         "enable" => Some(Value::Bool(uses_tls.unwrap_or_else(|| is_enforced_by_option(values)))),
         TEST_MODE_KEY => Some(Value::Bool(!CERTIFICATE_FILE_KEYS.iter().any(|key| values.is_set(key)))),
         "server.authClient" => Some(Value::Bool(values.is_set("server.trustCertPath"))),
-        "client.authServer" => Some(Value::Bool(values.is_set("client.trustCertPath"))),
+        VERIFY_SERVER_KEY => Some(Value::Bool(!is_test_mode_chosen(values))),
         _ => None,
     };
     let entries = from_environment.into_iter().chain(&from_tls_properties).chain(from_main_file);
@@ -160,7 +163,30 @@ pub(super) fn build(
     let values = secrets::load(values, host_env, diagnostics)?;
     let tls = from_values(&values, &mut diagnostics.errors);
     check_consistency(&tls, &values, diagnostics);
+    if has_peers {
+        check_trust_is_chosen(&tls, &values, &mut diagnostics.errors);
+    }
     Some(tls)
+}
+
+/// Returns whether the user has switched the test mode on. As a mere default, it does not make a client accept any
+/// server.
+fn is_test_mode_chosen(values: &Values) -> bool {
+    values.is_set(TEST_MODE_KEY) && values.bool(TEST_MODE_KEY)
+}
+
+/// Servers rarely have certificates from a public issuer, and Java accepts any. A server that fell back on the system's
+/// root certificates would therefore start, and then fail to reach its cluster.
+fn check_trust_is_chosen(tls: &Tls, values: &Values, errors: &mut Errors) {
+    let is_chosen =
+        values.is_set(CLIENT_TRUST_FILE_KEY) || values.is_set(VERIFY_SERVER_KEY) || is_test_mode_chosen(values);
+    if (tls.is_enabled || tls.is_ha_enabled) && !is_chosen {
+        let what = "outgoing connections use TLS, but no key says which servers to trust: set tls.client.trustCertPath \
+                    to their issuer's certificate, or tls.client.authServer to true for the system's root \
+                    certificates, or to false to accept any server, as self-signed certificates require";
+        let place = values.location(if tls.is_enabled { "enable" } else { "ha.enable" });
+        errors.push(Error::Contradiction { place, what: what.to_owned() });
+    }
 }
 
 /// Returns the entries of the `tls.properties` file that `config.file` names, or an empty list if that key is not set.
@@ -209,11 +235,12 @@ fn from_values(values: &Values, errors: &mut Errors) -> Tls {
     client.algorithms = algorithms;
     server.client_auth = client_auth("server.need.client.auth");
     client.verifies_host_name = values.bool("client.verify_host_name");
+    client.accepts_any_server = is_test_mode_chosen(values) || !values.bool(VERIFY_SERVER_KEY);
     if !values.bool(TEST_MODE_KEY) {
         server.identity = identity(values, ["server.certPath", "server.keyPath", "server.keyPassword"], errors);
-        server.trusted = trust_file(values, ["server.authClient", "server.trustCertPath"], errors);
+        server.trusted = values.optional_path(SERVER_TRUST_FILE_KEY).filter(|_| values.bool("server.authClient"));
         client.identity = identity(values, ["client.certPath", "client.keyPath", "client.keyPassword"], errors);
-        client.trusted = trust_file(values, ["client.authServer", "client.trustCertPath"], errors);
+        client.trusted = values.optional_path(CLIENT_TRUST_FILE_KEY).filter(|_| !client.accepts_any_server);
     }
     Tls {
         mode: parse_mode(values.text("server.mode")),
@@ -245,15 +272,6 @@ fn identity(values: &Values, keys: [&str; 3], errors: &mut Errors) -> Option<Tls
     None
 }
 
-/// Returns the file of trusted certificates from the setting `path_key`, if the setting `verify_key` turns verification
-/// on.
-fn trust_file(values: &Values, [verify_key, path_key]: [&str; 2], errors: &mut Errors) -> Option<PathBuf> {
-    if values.bool(verify_key) && !values.is_set(path_key) {
-        errors.push(missing_key_error(values, verify_key, path_key));
-    }
-    values.optional_path(path_key).filter(|_| values.bool(verify_key))
-}
-
 fn missing_key_error(values: &Values, key: &str, required_key: &str) -> Error {
     Error::Contradiction { place: values.location(key), what: format!("tls.{key} also needs tls.{required_key}") }
 }
@@ -265,13 +283,9 @@ fn check_consistency(tls: &Tls, values: &Values, Diagnostics { errors, warnings 
         for key in CERTIFICATE_FILE_KEYS.into_iter().filter(|key| values.is_set(key)) {
             warn(key, "not read unless tls.test.mode.enable is false");
         }
-        for (verify_key, path_key) in
-            [("server.authClient", SERVER_TRUST_FILE_KEY), ("client.authServer", CLIENT_TRUST_FILE_KEY)]
-        {
-            if values.bool(verify_key) && !values.is_set(TEST_MODE_KEY) {
-                errors.push(missing_key_error(values, verify_key, path_key));
-            }
-        }
+    }
+    if values.bool("server.authClient") && !values.is_set(SERVER_TRUST_FILE_KEY) && !is_test_mode_chosen(values) {
+        errors.push(missing_key_error(values, "server.authClient", SERVER_TRUST_FILE_KEY));
     }
     for (key, mode) in [
         ("server.need.client.auth", tls.mode),
@@ -293,7 +307,9 @@ fn check_consistency(tls: &Tls, values: &Values, Diagnostics { errors, warnings 
             warn(key, "not set although the mode is enforcing, so peers with the same settings refuse this process");
         }
     }
-    if tls.client.verifies_host_name && tls.client.trusted.is_none() {
-        errors.push(missing_key_error(values, "client.verify_host_name", "client.trustCertPath"));
+    if tls.client.verifies_host_name && tls.client.accepts_any_server {
+        let what = "tls.client.verify_host_name contradicts tls.client.authServer = false and tls.test.mode.enable = \
+                    true, which accept any server; remove one of them";
+        errors.push(Error::Contradiction { place: values.location("client.verify_host_name"), what: what.to_owned() });
     }
 }

@@ -58,7 +58,7 @@ pub(crate) struct AccessOptions {
     /// ~/.config/mqcontainer/NAME.yml [env: MQCONTAINER_CONNECTION]
     #[arg(long, global = true, value_name = "PATH", help_heading = HEADING)]
     connection: Option<PathBuf>,
-    /// Use TLS; without --tls-ca, any server is accepted [env: MQCONTAINER_TLS=true]
+    /// Use TLS, and verify servers against the system's root certificates [env: MQCONTAINER_TLS=true]
     #[arg(long, global = true, help_heading = HEADING)]
     tls: bool,
     /// Use TLS, and verify servers against the certificates in this PEM file [env: MQCONTAINER_TLS_CA]
@@ -70,9 +70,12 @@ pub(crate) struct AccessOptions {
     /// The key of --tls-cert [env: MQCONTAINER_TLS_KEY, and MQCONTAINER_TLS_KEY_PASSWORD if it is encrypted]
     #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
     tls_key: Option<PathBuf>,
-    /// Also require that a server's certificate names the host that was dialed
+    /// With --tls-ca, also require that a server's certificate names the host that was dialed
     #[arg(long, global = true, help_heading = HEADING)]
     tls_verify_host_name: bool,
+    /// Use TLS, but verify nothing, so that an impostor is accepted too [env: MQCONTAINER_TLS_ACCEPT_ANY_SERVER=true]
+    #[arg(long, global = true, help_heading = HEADING)]
+    tls_accept_any_server: bool,
     /// Whether requests go unsigned if the connection file has only one of the two keys, as with Java's tools.
     #[arg(skip)]
     ignores_incomplete_file: bool,
@@ -90,6 +93,7 @@ struct ConnectionFile {
     tls_key: Option<PathBuf>,
     tls_key_password: Option<String>,
     tls_verify_host_name: bool,
+    tls_accept_any_server: bool,
     /// Why the file probably fails to name the cluster that its author meant.
     defect: Option<&'static str>,
 }
@@ -98,7 +102,8 @@ struct ConnectionFile {
 const FILE: &str = "the connection file";
 
 const BASIC_KEYS: [&str; 3] = ["namesrvAddr", "accessKey", "secretKey"];
-const TLS_KEYS: [&str; 6] = ["tls", "tlsCa", "tlsCert", "tlsKey", "tlsKeyPassword", "tlsVerifyHostName"];
+const TLS_KEYS: [&str; 7] =
+    ["tls", "tlsCa", "tlsCert", "tlsKey", "tlsKeyPassword", "tlsVerifyHostName", "tlsAcceptAnyServer"];
 
 fn unreadable(path: &Path, reason: impl Display) -> InvalidConnectionSettings {
     InvalidConnectionSettings(format!("cannot read {}: {reason}", path.display()))
@@ -209,6 +214,7 @@ impl ConnectionFile {
             tls_key: path("tlsKey")?,
             tls_key_password: text("tlsKeyPassword")?,
             tls_verify_host_name: flag("tlsVerifyHostName")?,
+            tls_accept_any_server: flag("tlsAcceptAnyServer")?,
             defect,
         })
     }
@@ -340,10 +346,14 @@ impl AccessOptions {
         options.identity = identity;
         options.trusted = path(&self.tls_ca, "MQCONTAINER_TLS_CA", &file.tls_ca);
         options.verifies_host_name = self.tls_verify_host_name || file.tls_verify_host_name;
-        let is_enabled_by_env_or_file = match env_var(host, "MQCONTAINER_TLS") {
-            Some(text) => boolean(&text).ok_or_else(|| invalid("MQCONTAINER_TLS must be true or false"))?,
-            None => file.tls,
+        let switch = |name: &str, in_file: bool| match env_var(host, name) {
+            Some(text) => boolean(&text).ok_or_else(|| invalid(&format!("{name} must be true or false"))),
+            None => Ok(in_file),
         };
+        options.accepts_any_server =
+            switch("MQCONTAINER_TLS_ACCEPT_ANY_SERVER", file.tls_accept_any_server)? || self.tls_accept_any_server;
+        // A variable that withdraws the file's tlsAcceptAnyServer asks for verification, not for plaintext.
+        let is_enabled_by_env_or_file = switch("MQCONTAINER_TLS", file.tls || file.tls_accept_any_server)?;
         // Any TLS option, such as a CA file, also enables TLS.
         if !self.tls && !is_enabled_by_env_or_file && options == TlsClientOptions::default() {
             if file.tls {

@@ -143,8 +143,11 @@ fn a_change_needs_a_confirmation_only_in_its_risky_direction() {
         ("", "asyncLearner = true"),
         ("brokerPermission = 4", ""),
         ("", "timerWheelEnable = false"),
-        ("authenticationEnabled = true", ""),
-        ("authenticationEnabled = true\nauthorizationEnabled = true", "authenticationEnabled = true"),
+        ("authenticationEnabled = true\nauthorizationEnabled = false", ""),
+        (
+            "authenticationEnabled = true\nauthorizationEnabled = true",
+            "authenticationEnabled = true\nauthorizationEnabled = false",
+        ),
         ("aclEnable = true", ""),
         ("", "authenticationWhitelist = \"10\""),
         ("authorizationWhitelist = \"10\"", "authorizationWhitelist = \"10,11\""),
@@ -319,7 +322,7 @@ fn settings_of_the_process_are_live_or_pending() {
         let [old, new] = [old, new].map(|tables| broker("a", 7000, "") + tables);
         assert_eq!(plan_lines(&old, &[MASTER], &new), expected, "{new}");
     }
-    let closed = broker("a", 7000, "authenticationEnabled = true") + CREDENTIALS;
+    let closed = broker("a", 7000, "authenticationEnabled = true\nauthorizationEnabled = true") + CREDENTIALS;
     let lines = plan_lines(&broker("a", 7000, ""), &[MASTER], &closed);
     assert_begins(&lines, &["pending access_key", "pending secret_key", "pending restart a, whose access control"]);
 }
@@ -334,7 +337,7 @@ fn a_broker_starts_with_the_archive_of_the_running_process() {
 
 #[test]
 fn an_open_broker_among_closed_ones_needs_a_confirmation() {
-    let closed = broker("a", 7000, "authenticationEnabled = true");
+    let closed = broker("a", 7000, "authenticationEnabled = true\nauthorizationEnabled = true");
     let lines = plan_lines(&closed, &[MASTER], &(closed.clone() + &broker("b", 7010, "")));
     assert_begins(&lines, &["add b [risk: it has no access control"]);
 }
@@ -407,7 +410,8 @@ fn a_broker_with_a_new_identity_is_compared_with_its_predecessor_and_never_just_
     assert_begins(&lines, &["remove a", "add a"]);
     assert!(["[risk: fileReservedTime", "[risk: storePathRootDir"].iter().all(|risk| lines[1].contains(risk)));
 
-    let renamed = broker("b", 7050, "storePathRootDir = \"/s/a1\"\nauthenticationEnabled = true");
+    let renamed =
+        broker("b", 7050, "storePathRootDir = \"/s/a1\"\nauthenticationEnabled = true\nauthorizationEnabled = true");
     let lines = plan_lines(&old, &[REPLICA], &(renamed + "[security]\naccess_key = \"k\"\nsecret_key = \"sesame-1\""));
     assert_begins(&lines[2..], &["pending add b, whose access", "pending remove a, which needs"]);
 }
@@ -418,7 +422,7 @@ fn defaults_are_adopted_last_and_show_their_risks() {
     let new = format!("fileReservedTime = 1\n{}", old.replace("true", "false"));
     let expected = "update [defaults]: fileReservedTime 72 -> 1 [risk: fileReservedTime can delete";
     assert_begins(&plan_lines(&old, &[MASTER], &new), &["update a", expected]);
-    let closed = "authenticationEnabled = true\n[namesrv]";
+    let closed = "authenticationEnabled = true\nauthorizationEnabled = false\n[namesrv]";
     assert_begins(
         &plan_lines(closed, &[], "[namesrv]"),
         &["update [defaults]: authenticationEnabled true -> false [risk: "],

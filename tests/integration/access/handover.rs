@@ -16,7 +16,7 @@ use mqcontainer::protocol::headers::send::SendResponse;
 use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::message_id;
 use mqcontainer::protocol::record::{BodyCrc, records};
-use mqcontainer::remoting::{Connection, Request, Service, TlsClientOptions};
+use mqcontainer::remoting::{Connection, Request, Service};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -82,7 +82,7 @@ impl Group {
         let common = format!(
             "{PROXY_USER}\nslaveTimeout = 20000\n\
              [security]\naccess_key = \"{CONTAINER}\"\nsecret_key = \"{}\"\n\
-             [tls]\nenable = true\n",
+             [tls]\nenable = true\nclient.authServer = false\n",
             password(CONTAINER)
         );
         let text = format!(
@@ -148,7 +148,7 @@ impl Group {
 }
 
 fn tls_client(user: &str) -> TestClient {
-    tls::test_client(Some(&TlsClientOptions::default())).signing_as(user, &password(user))
+    tls::test_client(Some(&tls::any_server())).signing_as(user, &password(user))
 }
 
 /// A client's side of the broker's requests, which it accepts.

@@ -23,7 +23,7 @@ use crate::support::{
 
 const CREDENTIALS: &str = "[security]\naccess_key = \"cluster\"\nsecret_key = \"first secret\"\n";
 const REQUIRE_CREDENTIALS: &str = "ha.require_credentials = true\nraft.require_credentials = true\n";
-const TLS: &str = "[tls]\nha.enable = true\n";
+const TLS: &str = "[tls]\nha.enable = true\nclient.authServer = false\n";
 const TLS_ENFORCED: &str = "ha.mode = \"enforcing\"\n";
 
 /// The only byte that a closed port sends to a peer without credentials.
@@ -208,7 +208,10 @@ async fn controllers_follow_a_leader_while_only_some_are_closed() -> TestResult<
     let ports = [(); 3].map(|()| free_port());
     let closed = format!("{CREDENTIALS}{REQUIRE_CREDENTIALS}");
     let mut controllers = Vec::new();
-    for (number, keys) in [CREDENTIALS, &closed, &format!("{closed}[tls]\nenable = true")].into_iter().enumerate() {
+    for (number, keys) in [CREDENTIALS, &closed, &format!("{closed}[tls]\nenable = true\nclient.authServer = false")]
+        .into_iter()
+        .enumerate()
+    {
         controllers.push(start_controller(&ports, number, keys).await?);
     }
     for running in &controllers {

@@ -9,12 +9,13 @@ use mqcontainer::env::Tasks;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, TlsClient, TlsClientOptions, Transport};
+use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, TlsClient, Transport};
 use serde_json::json;
 
 use super::proxy_cluster::{CLOSED, Cluster, credentials};
 use super::setup::{request_with_body, request_with_fields};
 use crate::container::proxy::TOPIC;
+use crate::support::tls::any_server;
 use crate::support::{
     DEADLINE, TestClient, TestContainer, TestResult, broker_table, clock, free_port, send_command, until,
 };
@@ -161,12 +162,12 @@ async fn a_reply_stays_within_its_cluster_and_its_kind_of_access_control() -> Te
 #[apply(simulated_test!)]
 async fn a_reply_passes_between_containers_with_access_control_and_tls() -> TestResult<()> {
     let secured = "[security]\naccess_key = \"admin\"\nsecret_key = \"secret-of-admin\"\n\
-                   [tls]\nserver.mode = \"enforcing\"\nenable = true\n";
+                   [tls]\nserver.mode = \"enforcing\"\nenable = true\nclient.authServer = false\n";
     let [(a, a_table), (b, b_table), (c, c_table)] = ["a", "b", "c"].map(|name| broker(name, CLOSED));
     let first = TestContainer::start(&(a_table + secured)).await?;
     let _second = first.start_peer(&(b_table + secured), |env| env).await?;
     let _third = first.start_peer(&(c_table + secured), |env| env).await?;
-    let producer = || Producer::with_tls(Some(TlsClient::new(&TlsClientOptions::default()).unwrap()));
+    let producer = || Producer::with_tls(Some(TlsClient::new(&any_server()).unwrap()));
     let (requester, replier) = (producer(), producer());
     for broker in [&b, &c] {
         requester.register(broker, "ann").await;

@@ -117,7 +117,7 @@ async fn the_printed_settings_close_a_container() -> TestResult<()> {
     fails_with(&format!("status -n {namesrv}"), "may require TLS");
     fails_with("status --connection secrets/tools.yml --access-key admin", "must be given together");
     run(dir, &["topic", "create", "kept", "--connection", "secrets"])?;
-    let as_admin = format!("--tls --access-key admin --secret-key {}", user["password"]);
+    let as_admin = format!("--tls-ca secrets/ca.crt --access-key admin --secret-key {}", user["password"]);
     fails_with(&format!("topic delete kept --yes {as_admin}"), "nothing was deleted");
     run(dir, &["topic", "delete", "kept", "--yes", "--connection", "secrets/tools.yml"])?;
     process.stop()?;

@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::certificates::{Certificates, P256, RSA};
-use crate::support::tls::{TestCertificate, responds, test_client};
+use crate::support::tls::{TestCertificate, any_server, responds, test_client};
 use crate::support::{TestContainer, TestResult, broker_table, configuration, free_port, until};
 
 fn loopback_address(port: u16) -> String {
@@ -40,7 +40,6 @@ fn check_errors(files: &Certificates, keys: &str) -> Option<String> {
 
 #[apply(simulated_test!)]
 async fn every_remoting_port_follows_the_tls_mode_and_accepts_tls_and_plaintext_by_default() -> TestResult<()> {
-    let any_server = TlsClientOptions::default();
     for (keys, accepts_plaintext, accepts_tls) in
         [("", true, true), ("server.mode = \"enforcing\"", false, true), ("server.mode = \"disabled\"", true, false)]
     {
@@ -56,7 +55,7 @@ async fn every_remoting_port_follows_the_tls_mode_and_accepts_tls_and_plaintext_
         let ports = [broker, broker - 2, controller, proxy].map(loopback_address);
         for address in ports.iter().chain([&running.namesrv, &running.admin]) {
             assert_eq!(responds(address, None).await, accepts_plaintext, "{address} with {keys:?}");
-            assert_eq!(responds(address, Some(&any_server)).await, accepts_tls, "{address} with {keys:?}");
+            assert_eq!(responds(address, Some(&any_server())).await, accepts_tls, "{address} with {keys:?}");
         }
         running.stop().await;
     }
@@ -84,7 +83,7 @@ async fn the_http_endpoint_can_require_tls() -> TestResult<()> {
 async fn large_and_small_frames_pass_in_both_directions() -> TestResult<()> {
     let port = free_port();
     let _running = TestContainer::start(&broker_table("a", port)).await?;
-    let client = test_client(Some(&TlsClientOptions::default()));
+    let client = test_client(Some(&any_server()));
     let bodies = [3_000_000, 1, 70_000, 16_384].map(|length| "x".repeat(length));
     for body in &bodies {
         client.send(&loopback_address(port), "t", body).await?;
@@ -252,12 +251,77 @@ fn check_names_the_cause_and_the_remedy_for_unusable_files() -> TestResult<()> {
     Ok(())
 }
 
+#[apply(simulated_test!)]
+async fn the_library_refuses_an_unknown_server_unless_it_is_told_to_accept_any() -> TestResult<()> {
+    let running = TestContainer::start("").await?;
+    assert!(!responds(&running.namesrv, Some(&TlsClientOptions::default())).await);
+    assert!(responds(&running.namesrv, Some(&any_server())).await);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_verify_the_issuer_and_the_name_against_the_roots_of_the_system() -> TestResult<()> {
+    let files = Certificates::new();
+    files.issue("node", "ca", P256);
+    files.authority("other");
+    let tables = format!("{}[tls]\n{}", broker_table("a", free_port()), files.keys("server", "node"));
+    let running = TestContainer::start(&tables).await?;
+    fs::write(files.path("any.yml"), "tlsAcceptAnyServer: true\n")?;
+    let (address, unlisted_name) = (&running.namesrv, &running.namesrv.replace("127.0.0.1", "localhost"));
+    const ADVICE: Option<&str> = Some("--tls-accept-any-server");
+    const ENABLE: &str = "-Dtls.enable=true";
+    for (line, namesrv, roots, (variable, value), error) in [
+        ("topic list --tls", address, "ca", ("JAVA_OPT", ""), None),
+        ("topic list --tls", address, "other", ("JAVA_OPT", ""), ADVICE),
+        ("topic list --tls", unlisted_name, "ca", ("JAVA_OPT", ""), ADVICE),
+        ("topic list", address, "other", ("MQCONTAINER_TLS", "true"), ADVICE),
+        ("topic list --tls-accept-any-server", address, "other", ("JAVA_OPT", ""), None),
+        ("topic list", address, "other", ("MQCONTAINER_TLS_ACCEPT_ANY_SERVER", "true"), None),
+        ("topic list --connection any.yml", address, "other", ("JAVA_OPT", ""), None),
+        ("topic list --connection any.yml", address, "other", ("MQCONTAINER_TLS_ACCEPT_ANY_SERVER", "false"), ADVICE),
+        ("topic list --tls-accept-any-server --tls-ca ca.crt", address, "ca", ("JAVA_OPT", ""), Some("contradicts")),
+        ("bench send --tls --duration 1s --warmup 0s", address, "other", ("JAVA_OPT", ""), ADVICE),
+        ("mqadmin topicList", address, "ca", ("JAVA_OPT", ENABLE), None),
+        ("mqadmin topicList", address, "other", ("JAVA_OPT", ENABLE), Some("tls.client.authServer")),
+        ("mqadmin topicList", address, "other", ("JAVA_OPT", &format!("{ENABLE} -Dtls.client.authServer=false")), None),
+    ] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
+        command.args(line.split(' ')).args(["-n", namesrv]).current_dir(files.path("")).env(variable, value);
+        // As with OpenSSL, these variables replace the system's root certificates.
+        command.env("SSL_CERT_FILE", format!("{roots}.crt")).env_remove("SSL_CERT_DIR");
+        let output = tokio::task::spawn_blocking(move || command.output()).await??;
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.success(), error.is_none(), "{line}, {roots}, {value}: {stderr}");
+        assert!(stderr.contains(error.unwrap_or_default()), "{line}, {roots}, {value}: {stderr}");
+    }
+    Ok(())
+}
+
+#[apply(simulated_test!)]
+async fn a_broker_that_verifies_servers_does_not_register_with_an_unknown_one() -> TestResult<()> {
+    let name_server = TestContainer::start("").await?;
+    let start = async |name: &str, verifies: bool| {
+        let tls = format!("[tls]\nenable = true\nclient.authServer = {verifies}\n");
+        name_server.start_peer(&(broker_table(name, free_port()) + &tls), |env| env).await
+    };
+    let (verifying, _accepting) = (start("verifying", true).await?, start("accepting", false).await?);
+    let client = test_client(None);
+    until("one has registered", || async { client.route(&name_server.namesrv, "accepting").await.is_ok() }).await;
+    until("the other says why it has not", || async {
+        verifying.http_get("/readyz").await.unwrap().1.contains("invalid peer certificate")
+    })
+    .await;
+    assert!(client.route(&name_server.namesrv, "verifying").await.is_err());
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bench_and_the_shell_commands_connect_with_certificates_and_credentials() -> TestResult<()> {
     let files = Certificates::new();
     files.issue("node", "ca", P256);
     let running = TestContainer::start(&format!(
-        "{}authenticationEnabled = true\n[security]\naccess_key = \"cluster\"\nsecret_key = \"sesame\"\n\
+        "{}authenticationEnabled = true\nauthorizationEnabled = true\n\
+         [security]\naccess_key = \"cluster\"\nsecret_key = \"sesame\"\n\
          [tls]\nserver.mode = \"enforcing\"\nserver.need.client.auth = \"require\"\n{}{}",
         broker_table("a", free_port()),
         files.keys("server", "node"),

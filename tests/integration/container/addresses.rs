@@ -194,7 +194,8 @@ async fn a_standalone_broker_applies_new_addresses_at_once_and_keeps_them_after_
 #[apply(simulated_test!)]
 async fn only_a_super_user_changes_addresses() -> TestResult<()> {
     let (port, mapped) = (free_port(), free_port());
-    let keys = "authenticationEnabled = true\ninitAuthenticationUser = '{\"username\":\"root\",\"password\":\"root-secret\"}'\n";
+    let keys = "authenticationEnabled = true\nauthorizationEnabled = false\n\
+                initAuthenticationUser = '{\"username\":\"root\",\"password\":\"root-secret\"}'\n";
     let (running, broker) =
         (TestContainer::start(&(broker_table("a", port) + keys)).await?, format!("127.0.0.1:{port}"));
     let (root, user) =

@@ -177,7 +177,10 @@ async fn a_proxy_refuses_a_route_query_before_its_client_times_out() -> TestResu
     // With authentication, the query already waits for its user.
     for authenticates in [false, true] {
         let port = free_port();
-        let settings = format!("namesrvAddr = \"{}\"\nauthenticationEnabled = {authenticates}", silent.local_addr()?);
+        let settings = format!(
+            "namesrvAddr = \"{}\"\nauthenticationEnabled = {authenticates}\nauthorizationEnabled = false",
+            silent.local_addr()?
+        );
         let table = proxy_table(&settings).replace("remotingListenPort = 0", &format!("remotingListenPort = {port}"));
         let _proxy = launch(&table).await?;
         let query = command(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", "T")]);

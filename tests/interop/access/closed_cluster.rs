@@ -11,7 +11,7 @@ use std::process::Command as Process;
 
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
-use mqcontainer::remoting::{Limits, TlsClient, TlsClientOptions, Transport};
+use mqcontainer::remoting::{Limits, TlsClient, Transport};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -19,6 +19,7 @@ use tokio::runtime::Runtime;
 use crate::run::{ClientProgram, jvm};
 use crate::server::{Broker, Server, free_ports};
 use crate::support::requests::command_with_body;
+use crate::support::tls::any_server;
 use crate::support::{TestClient, create_topic_command, until};
 
 /// The access key of the container's credentials, which Java brokers also use for their own requests
@@ -137,7 +138,7 @@ impl Cluster {
         let program = Path::new(env!("CARGO_BIN_EXE_mqcontainer"));
         let server = Server::container(program, dir.path(), &toml, http, (&namesrv, Vec::new()));
         let runtime = Runtime::new().unwrap();
-        let tls = (name == "tls").then(|| TlsClient::new(&TlsClientOptions::default()).unwrap());
+        let tls = (name == "tls").then(|| TlsClient::new(&any_server()).unwrap());
         let operator = runtime.block_on(async { TestClient::over(&Transport::with_tls(Limits::default(), tls)) });
         Cluster {
             name,

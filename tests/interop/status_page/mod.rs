@@ -250,7 +250,8 @@ async fn check_dead_machine(browser: &mut Browser) -> TestResult<()> {
 
 /// A container with access control and an open HTTP port shows only itself.
 async fn check_withheld_cluster(browser: &mut Browser) -> TestResult<()> {
-    let security = "authenticationEnabled = true\n[security]\naccess_key = 'node'\nsecret_key = 'secret-of-the-node'\n";
+    let security = "authenticationEnabled = true\nauthorizationEnabled = false\n\
+                    [security]\naccess_key = 'node'\nsecret_key = 'secret-of-the-node'\n";
     let port = free_port();
     let running = TestContainer::start(&(broker_table("a", port) + security)).await?;
     TestClient::new()
@@ -295,7 +296,7 @@ async fn status_page_shows_messages() -> TestResult<()> {
     assert_eq!(progress(), before);
     running.stop().await;
 
-    let access = "authenticationEnabled = true\n\
+    let access = "authenticationEnabled = true\nauthorizationEnabled = false\n\
                   initAuthenticationUser = '{\"username\":\"ann\",\"password\":\"her-password\"}'\n";
     let tables = broker_table("a", free_port()) + access;
     let running = TestContainer::start_showing_messages(tempfile::tempdir()?, &tables).await?;

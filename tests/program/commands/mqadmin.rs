@@ -121,14 +121,15 @@ async fn address_credentials_and_tls_come_from_java_s_environment() -> TestResul
         fs::write(home.path().join(format!("{name}.key")), generated.signing_key.serialize_pem())?;
     }
     let running = TestContainer::start(&format!(
-        "{}authenticationEnabled = true\n\
+        "{}authenticationEnabled = true\nauthorizationEnabled = true\n\
          initAuthenticationUser = '{{\"username\":\"root\",\"password\":\"012345678\"}}'\n\
-         [tls]\nenable = true\nserver.mode = \"enforcing\"\n\
+         [tls]\nenable = true\nclient.authServer = false\nserver.mode = \"enforcing\"\n\
          server.certPath = \"{dir}/server.crt\"\nserver.keyPath = \"{dir}/server.key\"\n",
         broker_table("a", free_port())
     ))
     .await?;
-    Shell::new(&running.namesrv).ok("status --wait 60s --brokers 1 --tls --access-key root --secret-key 012345678");
+    Shell::new(&running.namesrv)
+        .ok("status --wait 60s --brokers 1 --tls-accept-any-server --access-key root --secret-key 012345678");
     // This shell's NAMESRV_ADDR names an unused port, so the commands work only if `-Drocketmq.namesrv.addr` overrides
     // it. Likewise, `-Dtls.enable` in JAVA_OPT_EXT must override the one in JAVA_OPT.
     let shell = Shell::new(&format!("127.0.0.1:{}", free_port()));
@@ -137,20 +138,21 @@ async fn address_credentials_and_tls_come_from_java_s_environment() -> TestResul
         command.env("JAVA_OPT", format!("-Xmx1g -Dtls.enable=false -Drocketmq.namesrv.addr={}", running.namesrv));
         Exited::run(command.env("JAVA_OPT_EXT", options).env("ROCKETMQ_HOME", home.path()), b"")
     };
+    const ANY_SERVER: &str = "-Dtls.enable=true -Dtls.test.mode.enable=true";
     run("").expect(FAILED, "no NameServer is reachable");
-    run("-Dtls.enable=true").expect(FAILED, "NO_PERMISSION");
+    run(ANY_SERVER).expect(FAILED, "NO_PERMISSION");
     let tools_file = home.path().join("conf/tools.yml");
     fs::create_dir(home.path().join("conf"))?;
     for without_credentials in ["", "# A comment\n", "accessKey:\nsecretKey:\n", "accessKey: root\nsecretKey: ''\n"] {
         fs::write(&tools_file, without_credentials)?;
-        run("-Dtls.enable=true").expect(FAILED, "NO_PERMISSION");
+        run(ANY_SERVER).expect(FAILED, "NO_PERMISSION");
     }
     // As in Java, the file may be in UTF-16, and the last occurrence of a key counts.
     let repeated_keys = "\u{feff}accessKey: sample\nsecretKey: sample\naccessKey: root\nsecretKey: 012345678\n";
     fs::write(&tools_file, repeated_keys.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>())?;
-    run("-Dtls.enable=true").ok();
-    run("-Dtls.enable=true -Dcom.rocketmq.socks.proxy.config={}").expect(0, "SOCKS proxies are not supported");
-    run(&format!("-Dtls.enable=true -Drocketmq.home.dir={dir}/missing")).expect(FAILED, "NO_PERMISSION");
+    run(ANY_SERVER).ok();
+    run(&format!("{ANY_SERVER} -Dcom.rocketmq.socks.proxy.config={{}}")).expect(0, "SOCKS proxies are not supported");
+    run(&format!("{ANY_SERVER} -Drocketmq.home.dir={dir}/missing")).expect(FAILED, "NO_PERMISSION");
     let trusting = |name| format!("-Dtls.enable=true -Dtls.client.trustCertPath={dir}/{name}.crt");
     run(&trusting("server")).ok();
     run(&trusting("other")).expect(FAILED, "no NameServer is reachable");

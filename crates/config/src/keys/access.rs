@@ -8,12 +8,18 @@ use super::{Key, Kind};
 
 /// The keys that brokers and the Proxy share.
 pub(super) const KEYS: &[Key] = &[
-    Key::new("authenticationEnabled", Kind::Bool, "false", "Accept only requests that a known user signed (ACL 2.0)."),
+    Key::new(
+        "authenticationEnabled",
+        Kind::Bool,
+        "false",
+        "Accept only requests that a known user signed (ACL 2.0). You must then set authorizationEnabled too.",
+    ),
     Key::new(
         "authorizationEnabled",
         Kind::Bool,
         "false",
-        "Check each request against the policies of its user (ACL 2.0). Requires authenticationEnabled.",
+        "Check each request against the policies of its user (ACL 2.0). Requires authenticationEnabled. If false, \
+         every user may do everything.",
     ),
     Key::new(
         "authenticationWhitelist",

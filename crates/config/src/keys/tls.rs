@@ -39,7 +39,8 @@ pub(super) const KEYS: &[Key] = &[
         "test.mode.enable",
         Kind::Bool,
         "true, unless a certificate or trust file is set",
-        "Use a self-signed certificate, accept any peer, and ignore all certificate, key and trust files.",
+        "Use a self-signed certificate, and ignore all certificate, key and trust files. If you set it to true, any \
+         server is accepted too.",
     ),
     Key::with_derived_default(
         "server.certPath",
@@ -80,8 +81,9 @@ pub(super) const KEYS: &[Key] = &[
     Key::with_derived_default(
         "client.authServer",
         Kind::Bool,
-        "true if client.trustCertPath is set",
-        "Verify server certificates against client.trustCertPath. If false, any server is accepted.",
+        "true, unless you set test.mode.enable to true",
+        "Verify server certificates against client.trustCertPath, or else the system's root certificates. If false, \
+         any server is accepted. A server that connects with TLS must set one of these two keys.",
     ),
     Key::with_derived_default(
         "client.trustCertPath",
@@ -93,7 +95,8 @@ pub(super) const KEYS: &[Key] = &[
         "client.verify_host_name",
         Kind::Bool,
         "false",
-        "Also require that a server's certificate names the host or IP address that was dialed. Java never does.",
+        "With client.trustCertPath, also require that a server's certificate names the host or IP address that was \
+         dialed. With the system's root certificates, that is always required.",
     ),
     Key::new("protocols", Kind::List(','), "", "Allowed versions, of TLSv1.2 and TLSv1.3. If empty, both."),
     Key::new("ciphers", Kind::List(','), "", "Allowed cipher suites, by IANA or OpenSSL name. If empty, all."),

@@ -97,11 +97,15 @@ fn settings_that_would_protect_less_than_they_seem_to_are_errors() {
     );
     assert_diagnostic(&with_broker_keys("aclEnable = true\nauthenticationEnabled = true"), "cannot be combined");
     assert_diagnostic(
-        &with_broker_keys("authenticationEnabled = true\nauthenticationProvider = \"com.x.Ldap\""),
+        &with_broker_keys(
+            "authenticationEnabled = true\nauthorizationEnabled = true\nauthenticationProvider = \"com.x.Ldap\"",
+        ),
         "plug-ins cannot be loaded",
     );
     assert_diagnostic(
-        &with_broker_keys("authenticationEnabled = true\ninitAuthenticationUser = \"{s3cr3t\""),
+        &with_broker_keys(
+            "authenticationEnabled = true\nauthorizationEnabled = true\ninitAuthenticationUser = \"{s3cr3t\"",
+        ),
         "must be JSON",
     );
     assert_diagnostic(
@@ -126,6 +130,28 @@ fn settings_that_would_protect_less_than_they_seem_to_are_errors() {
     );
     let misspelled = diagnostic_lines(load_file("broker.conf", "brokerName=a\nsecurity.require_credential=true"));
     assert!(misspelled[0].starts_with("broker.conf:2: unknown key require_credential"), "{misspelled:?}");
+}
+
+#[test]
+fn authentication_needs_a_decision_on_policies() {
+    const EXPECTED: &str = "authenticationEnabled also needs authorizationEnabled";
+    for table in [BROKER, "[namesrv]\n[proxy]\n"] {
+        let text = format!("{table}authenticationEnabled = true\n");
+        assert!(load_file("container.toml", &text).unwrap_err().to_string().contains(EXPECTED), "{table}");
+        for authorizes in [false, true] {
+            let (config, _) =
+                load_file("container.toml", &format!("{text}authorizationEnabled = {authorizes}")).unwrap();
+            let access = config.proxy.as_ref().map_or_else(|| &config.brokers[0].access, |proxy| &proxy.access);
+            assert_eq!((access.authenticates, access.authorizes), (true, authorizes), "{table}");
+        }
+    }
+    for (name, text) in [
+        ("broker.conf", "brokerName=a\nauthenticationEnabled=true"),
+        ("rmq-proxy.json", r#"{"authenticationEnabled": true}"#),
+        ("container.toml", &format!("[defaults]\nauthenticationEnabled = true\n{BROKER}")),
+    ] {
+        assert!(load_file(name, text).unwrap_err().to_string().contains(EXPECTED), "{name}");
+    }
 }
 
 #[test]
@@ -224,7 +250,9 @@ fn unauthenticated_ports_cause_warnings_unless_bound_to_loopback() {
         warned_keys(&unprotected),
         ["authenticationEnabled", "require_credentials of [security] (namesrv, admin, ha)"]
     );
-    let protected = format!("{unprotected}authenticationEnabled = true\n{CREDENTIALS}require_credentials = true\n");
+    let protected = format!(
+        "{unprotected}authenticationEnabled = true\nauthorizationEnabled = true\n{CREDENTIALS}require_credentials = true\n"
+    );
     assert_eq!(warned_keys(&protected), [""; 0]);
     assert_eq!(
         warned_keys(&format!("{protected}ha.require_credentials = false")),

@@ -47,7 +47,8 @@ fn outgoing_tls_follows_use_tls_then_the_enable_option_then_the_mode_option() {
         ("tls.server.mode=enforcing", "", false),
         ("useTLS=false\ntls.enable=true", "", true),
     ] {
-        assert_eq!(load_broker(keys, options).unwrap().0.tls.is_enabled, expected, "{keys} {options}");
+        let (config, _) = load_broker(keys, &format!("{options} -Dtls.client.authServer=false")).unwrap();
+        assert_eq!(config.tls.is_enabled, expected, "{keys} {options}");
     }
     assert!(
         diagnostic_lines(load_broker("useTLS=false", "-Dtls.enable=true")).concat().contains("overridden by useTLS")
@@ -64,8 +65,8 @@ fn tls_options_may_be_blank_or_in_capitals() {
 #[test]
 fn the_variables_that_the_jvm_reads_apply_in_its_order() {
     let variables = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "JAVA_OPT", "JAVA_OPT_EXT", "_JAVA_OPTIONS"];
-    let load =
-        |vars: &[(&str, &str)]| Config::load(Path::new("a.conf"), b"brokerName=a", &fake_host(&[], vars)).unwrap().0;
+    let text = b"brokerName=a\ntls.client.authServer=false";
+    let load = |vars: &[(&str, &str)]| Config::load(Path::new("a.conf"), text, &fake_host(&[], vars)).unwrap().0;
     for pair in variables.windows(2) {
         let config = load(&[(pair[0], "-Dtls.server.mode=disabled"), (pair[1], ENFORCING)]);
         assert_eq!(config.tls.mode, TlsMode::Enforcing, "{pair:?}");
@@ -115,7 +116,7 @@ fn the_proxy_file_switches_authentication_on_as_in_java() {
     for members in
         [r#""authenticationEnabled": true, "authentication_enabled": false"#, r#""authenticationEnabled": 1"#]
     {
-        let proxy = load_proxy(&format!("{{{members}}}")).unwrap().0.proxy.unwrap();
+        let proxy = load_proxy(&format!(r#"{{{members}, "authorizationEnabled": true}}"#)).unwrap().0.proxy.unwrap();
         assert_eq!(proxy.effective()["authenticationEnabled"], "true", "{members}");
     }
 }

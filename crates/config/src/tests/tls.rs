@@ -22,7 +22,8 @@ fn load(name: &str, text: &str) -> (Config, String) {
 
 #[test]
 fn broker_conf_overrides_tls_properties_which_overrides_jvm_options() {
-    let (config, warnings) = load("broker.conf", "brokerName=a\nuseTLS=true\ntls.server.keyPath=own.key\n");
+    let (config, warnings) =
+        load("broker.conf", "brokerName=a\nuseTLS=true\ntls.server.keyPath=own.key\ntls.client.authServer=true\n");
     let (tls, identity) = (&config.tls, config.tls.server.identity.as_ref().unwrap());
     assert_eq!((&*identity.certificate, &*identity.key), (Path::new("file.crt"), Path::new("own.key")));
     // As in Java, `tls.server.mode` is ignored in `tls.properties`, so the JVM option applies.
@@ -73,4 +74,41 @@ fn a_proxy_that_requires_certificates_but_accepts_plaintext_is_reported() {
     };
     assert!(warns("tls.mode = \"permissive\""));
     assert!(!warns(""));
+}
+
+#[test]
+fn only_an_explicit_key_makes_a_client_accept_any_server() {
+    for (keys, accepts_any_server, trusted) in [
+        ("", false, None),
+        ("test.mode.enable = false", false, None),
+        ("client.authServer = true\nclient.verify_host_name = true", false, None),
+        ("client.trustCertPath = 'ca'", false, Some(Path::new("ca"))),
+        ("client.authServer = false", true, None),
+        ("client.authServer = false\nclient.trustCertPath = 'ca'", true, None),
+        ("test.mode.enable = true", true, None),
+        // As in Java, the test mode overrides the other keys.
+        ("test.mode.enable = true\nclient.authServer = true\nclient.trustCertPath = 'ca'", true, None),
+    ] {
+        let client = load("container.toml", &format!("[namesrv]\n[tls]\nenable = true\n{keys}")).0.tls.client;
+        assert_eq!((client.accepts_any_server, client.trusted.as_deref()), (accepts_any_server, trusted), "{keys}");
+    }
+}
+
+#[test]
+fn a_server_that_connects_with_tls_must_say_whom_it_trusts() {
+    let errors = |server: &str, keys: &str| {
+        let text = format!("[namesrv]\n{server}\n[tls]\n{keys}");
+        Config::load(Path::new("container.toml"), text.as_bytes(), &fake_host(&[], &[])).err().map(|it| it.to_string())
+    };
+    for server in ["[[broker]]\nbrokerName = 'a'", "[proxy]", "[controller]"] {
+        assert_eq!(errors(server, ""), None, "{server}");
+        for switch in ["enable = true", "ha.enable = true\ntest.mode.enable = false"] {
+            assert!(errors(server, switch).unwrap().contains("which servers to trust"), "{server} {switch}");
+            for choice in ["client.authServer = true", "client.authServer = false", "client.trustCertPath = 'ca'"] {
+                assert_eq!(errors(server, &format!("{switch}\n{choice}")), None, "{server} {switch} {choice}");
+            }
+        }
+        assert_eq!(errors(server, "enable = true\ntest.mode.enable = true"), None, "{server}");
+    }
+    assert!(errors("", "client.authServer = false\nclient.verify_host_name = true").unwrap().contains("contradicts"));
 }

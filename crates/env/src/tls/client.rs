@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use parking_lot::Mutex;
-use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
+use rustls::{ClientConfig, RootCertStore};
 use tokio_rustls::TlsConnector;
 
 use super::files::TlsFileContents;
@@ -15,12 +15,17 @@ use super::verifier::Verifier;
 use super::{TlsClientOptions, TlsError, TlsFiles, pem};
 use crate::{Disk, Stream, SystemDisk};
 
+/// What to do about a server that the system's root certificates do not vouch for.
+const UNTRUSTED_ADVICE: &str = "; name its issuer with --tls-ca (in a configuration, tls.client.trustCertPath), or \
+                                accept any server with --tls-accept-any-server (tls.client.authServer = false)";
+
 /// Encrypts outgoing connections. Cloning is cheap; clones share the certificates.
 #[derive(Clone)]
 pub struct TlsClient {
     /// The configuration for new connections. It is set when the files are loaded, and replaced at each reload.
     config: Arc<Mutex<Option<Arc<ClientConfig>>>>,
     files: Arc<TlsFiles>,
+    uses_system_roots: bool,
 }
 
 impl TlsClient {
@@ -35,8 +40,10 @@ impl TlsClient {
     /// Like `new`, but reads the files from `disk`.
     #[doc(hidden)]
     pub fn load(options: &TlsClientOptions, disk: &dyn Disk) -> Result<TlsClient, TlsError> {
-        if options.verifies_host_name && options.trusted.is_none() {
-            return Err(TlsError::Options("host names can be verified only with trusted certificates".to_owned()));
+        if options.accepts_any_server && (options.trusted.is_some() || options.verifies_host_name) {
+            const PROBLEM: &str = "accepting any server contradicts trusted certificates and the verification of host \
+                                   names; remove one of these settings";
+            return Err(TlsError::Options(PROBLEM.to_owned()));
         }
         let config = Arc::new(Mutex::new(None));
         let rebuild_config = {
@@ -45,7 +52,7 @@ impl TlsClient {
         };
         let files =
             TlsFiles::load((options.identity.as_ref(), options.trusted.as_ref()), disk, Box::new(rebuild_config))?;
-        Ok(TlsClient { config, files })
+        Ok(TlsClient { config, files, uses_system_roots: uses_system_roots(options) })
     }
 
     #[doc(hidden)]
@@ -60,7 +67,12 @@ impl TlsClient {
         let config = self.config.lock().clone().ok_or_else(|| io::Error::other("TLS is not configured"))?;
         match Box::pin(TlsConnector::from(config).connect(name, stream)).await {
             Ok(session) => Ok(Stream::encrypted(session.into())),
-            Err(error) => Err(io::Error::new(error.kind(), format!("the TLS handshake failed: {error}"))),
+            Err(error) => {
+                let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
+                let is_untrusted = matches!(cause, Some(rustls::Error::InvalidCertificate(_)));
+                let advice = if is_untrusted && self.uses_system_roots { UNTRUSTED_ADVICE } else { "" };
+                Err(io::Error::new(error.kind(), format!("the TLS handshake failed: {error}{advice}")))
+            }
         }
     }
 }
@@ -76,12 +88,16 @@ fn build_config(options: &TlsClientOptions, contents: &TlsFileContents) -> Resul
     let provider = options.algorithms.provider()?;
     let key =
         options.identity.as_ref().map(|identity| pem::certified_key(identity, contents, &provider)).transpose()?;
-    let mut verifier = Verifier::load(options.trusted.as_deref(), contents, &provider)?;
-    verifier.verifies_host_name = options.verifies_host_name;
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&options.algorithms.versions()?)?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_protocol_versions(&options.algorithms.versions()?)?;
+    let builder = if uses_system_roots(options) {
+        // Anyone can get a certificate from a public issuer, so this verifier always checks the host name.
+        builder.with_root_certificates(system_roots())
+    } else {
+        let mut verifier = Verifier::load(options.trusted.as_deref(), contents, &provider)?;
+        verifier.verifies_host_name = options.verifies_host_name;
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+    };
     let mut config = match key {
         Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
         None => builder.with_no_client_auth(),
@@ -89,4 +105,19 @@ fn build_config(options: &TlsClientOptions, contents: &TlsFileContents) -> Resul
     // Session resumption gains little for long-lived connections, and would skip the certificate check.
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
+}
+
+fn uses_system_roots(options: &TlsClientOptions) -> bool {
+    options.trusted.is_none() && !options.accepts_any_server
+}
+
+/// Returns the usable root certificates of the system. If there are none, every server is refused.
+fn system_roots() -> RootCertStore {
+    let found = rustls_native_certs::load_native_certs();
+    for error in &found.errors {
+        tracing::warn!(%error, "cannot read some of the system's root certificates");
+    }
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(found.certs);
+    roots
 }

@@ -91,16 +91,20 @@ pub struct TlsServerOptions {
     pub offers_http2: bool,
 }
 
-/// The settings for outgoing TLS. The default encrypts, but accepts any server and presents no certificate.
+/// The settings for outgoing TLS. By default, a server's certificate must come from one of the system's root
+/// certificates and name the host that was dialed, and the client presents no certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TlsClientOptions {
     /// The certificate to present to servers that ask for one.
     pub identity: Option<TlsIdentity>,
-    /// A PEM file with the issuers of server certificates. Without one, any server is accepted.
+    /// A PEM file with the issuers of server certificates, which replace the system's root certificates.
     pub trusted: Option<PathBuf>,
-    /// Whether the server's certificate must also name the host that was dialed. It requires `trusted`.
+    /// Whether the server's certificate must name the host that was dialed even with `trusted`.
     pub verifies_host_name: bool,
+    /// Whether any server is accepted, such as one with a self-signed certificate. The connection is then encrypted,
+    /// but an impostor can read it. This contradicts `trusted` and `verifies_host_name`.
+    pub accepts_any_server: bool,
     /// The allowed protocol versions and cipher suites.
     pub algorithms: TlsAlgorithms,
 }

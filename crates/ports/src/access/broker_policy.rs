@@ -435,7 +435,7 @@ mod tests {
     fn without_authorization_every_caller_that_may_send_at_all_may_publish() {
         let open_sends = format!("authenticationWhitelist = \"{}\"", request::SEND_MESSAGE_V2);
         for (config_lines, expected) in [("", [true, false]), (open_sends.as_str(), [true, true])] {
-            let policy = policy(config_lines);
+            let policy = policy(&format!("authorizationEnabled = false\n{config_lines}"));
             let may_publish = |caller| policy.may_publish(&policy.rules(), &caller, "t", SOURCE);
             assert_eq!([user("ann"), Caller::Anonymous].map(may_publish), expected, "{config_lines}");
         }

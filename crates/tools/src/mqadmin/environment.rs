@@ -32,9 +32,8 @@ pub(super) fn connection(
     // Keep only the warnings about client options. When `mqadmin` runs in a broker's environment, such as the broker's
     // Docker container, JAVA_OPT and JAVA_OPT_EXT also hold the broker's TLS options.
     warnings.extend(tls_warnings.0.iter().filter(|it| it.key.starts_with("tls.client.")).map(ToString::to_string));
-    // If Java's TLS options name no trusted certificates, the client accepts any server. Such options must not replace
-    // the TLS settings of the connection file (`MQCONTAINER_CONNECTION` or `conf/tools.yml`), which may verify the
-    // server.
+    // Java's TLS options replace those of the connection file (`MQCONTAINER_CONNECTION` or `conf/tools.yml`) only if
+    // they name trusted certificates. Otherwise they could switch off the file's verification.
     if connection.tls.is_none() || tls.client.trusted.is_some() {
         let client =
             TlsClient::new(&tls.client).map_err(|error| Error::Failed(format!("cannot set up TLS: {error}")))?;
