@@ -12,8 +12,6 @@ fuzz_target!(|bytes: &[u8]| {
     let length = expression.chars().count();
     match Filter::parse(expression) {
         Ok(filter) => {
-            // `ignored_from` is the character position of trailing text that the parser ignores.
-            assert!(filter.ignored_from().is_none_or(|position| position < length));
             let spaced = Filter::parse(&format!(" {expression}"));
             assert_eq!(spaced.map(|spaced| spaced.evaluate(properties)), Ok(filter.evaluate(properties)));
         }

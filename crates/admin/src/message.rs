@@ -137,12 +137,8 @@ impl MessageFilter {
     /// # Errors
     /// The expression is invalid.
     pub fn with_sql(self, expression: &str) -> Result<MessageFilter, Error> {
-        let invalid = |reason| Error::Invalid(format!("invalid SQL92 expression: {reason}"));
-        let sql = sql92::Filter::parse(expression).map_err(|error| invalid(error.to_string()))?;
-        // The parser ignores text after a complete expression. Reject such text, because it is probably a mistake.
-        if let Some(position) = sql.ignored_from() {
-            return Err(invalid(format!("unexpected text at position {position}")));
-        }
+        let sql = sql92::Filter::parse(expression)
+            .map_err(|error| Error::Invalid(format!("invalid SQL92 expression: {error}")))?;
         Ok(MessageFilter { sql: Some(sql.into()), ..self })
     }
 

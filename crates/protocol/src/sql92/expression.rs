@@ -2,7 +2,8 @@
 
 use std::cmp::Ordering;
 
-use super::value::{Incomparable, Value, compare, compare_numeric};
+use super::number::Number;
+use super::value::{Incomparable, Value, compare_numeric, is_equal};
 
 /// The fixed cost of evaluating one node. One unit of cost is about the work of scanning one byte.
 const NODE_COST: usize = 10;
@@ -10,8 +11,8 @@ const NODE_COST: usize = 10;
 /// A property, as an index into the distinct names that the expression uses.
 pub(super) type PropertyIndex = usize;
 
-/// A node of the expression tree. `PropertyAsCondition` and all variants after it evaluate to true, false or unknown.
-#[derive(Clone, Debug, PartialEq)]
+/// A node of the expression tree. `Not` and all variants after it evaluate to true, false or unknown.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Expression {
     /// A string, a number, TRUE or FALSE; `None` is NULL.
     Literal(Option<Value<String>>),
@@ -19,9 +20,6 @@ pub(super) enum Expression {
     Property(PropertyIndex),
     /// `-x`.
     Negative(Box<Expression>),
-    /// A bare property used as a condition. A string is never TRUE, so this is false, or unknown if the property is
-    /// absent.
-    PropertyAsCondition(PropertyIndex),
     Not(Box<Expression>),
     And(Vec<Expression>),
     Or(Vec<Expression>),
@@ -33,10 +31,10 @@ pub(super) enum Expression {
         operands: Box<[Expression; 3]>,
         negated: bool,
     },
-    /// `property [NOT] IN (strings)`. The strings are sorted.
+    /// `property [NOT] IN (literals)`.
     In {
         property: PropertyIndex,
-        texts: Vec<String>,
+        list: List,
         negated: bool,
     },
     /// `x [NOT] CONTAINS 'pattern'`, or the same with STARTSWITH or ENDSWITH.
@@ -46,6 +44,40 @@ pub(super) enum Expression {
         pattern: String,
         negated: bool,
     },
+}
+
+/// The literals of an `IN`, sorted for a binary search.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct List {
+    texts: Vec<String>,
+    numbers: Vec<Number<String>>,
+}
+
+impl List {
+    pub(super) fn new(mut texts: Vec<String>, mut numbers: Vec<Number<String>>) -> List {
+        texts.sort();
+        numbers.sort_by(|one, other| one.borrowed().compare(other.borrowed()));
+        List { texts, numbers }
+    }
+
+    /// Returns whether a property with the value `text` equals one of the literals.
+    fn contains(&self, text: &str) -> Result<bool, Incomparable> {
+        let is_listed_text = self.texts.binary_search_by(|item| item.as_str().cmp(text)).is_ok();
+        if is_listed_text || self.numbers.is_empty() {
+            return Ok(is_listed_text);
+        }
+        let number = Value::Text(text).to_number()?;
+        Ok(self.numbers.binary_search_by(|item| item.borrowed().compare(number)).is_ok())
+    }
+
+    /// Returns the cost of both searches, without the parsing of the property.
+    fn cost(&self) -> usize {
+        let search = |count: usize, item_cost_max: Option<usize>| {
+            item_cost_max.map_or(0, |item_cost| (count.ilog2() as usize + 1) * (NODE_COST + item_cost))
+        };
+        search(self.texts.len(), self.texts.iter().map(String::len).max())
+            + search(self.numbers.len(), self.numbers.iter().map(Number::cost).max())
+    }
 }
 
 /// An ordering operator: `<`, `<=`, `>` or `>=`.
@@ -111,7 +143,8 @@ impl Expression {
         };
         let operand_cost = match self {
             Expression::Literal(Some(Value::Text(text))) => text.len(),
-            Expression::Literal(_) | Expression::PropertyAsCondition(_) => 0,
+            Expression::Literal(Some(Value::Number(number))) => number.cost(),
+            Expression::Literal(_) => 0,
             Expression::Property(property) => {
                 scan_counts[*property] += 1;
                 0
@@ -135,9 +168,9 @@ impl Expression {
                 }
                 sum(&**operands, scan_counts)
             }
-            Expression::In { texts, .. } => {
-                let comparisons = texts.len().checked_ilog2().unwrap_or(0) as usize + 1;
-                comparisons * (NODE_COST + texts.iter().map(String::len).max().unwrap_or(0))
+            Expression::In { property, list, .. } => {
+                scan_counts[*property] += usize::from(!list.numbers.is_empty());
+                list.cost()
             }
             Expression::Substring { operand, pattern, .. } => operand.cost(scan_counts) + pattern.len(),
         };
@@ -149,7 +182,11 @@ impl Expression {
         match self {
             Expression::Literal(value) => Ok(value.as_ref().map(Value::borrowed)),
             Expression::Property(property) => Ok(properties[*property].map(Value::Text)),
-            Expression::Negative(operand) => Ok(operand.value(properties)?.and_then(Value::negated)),
+            Expression::Negative(operand) => {
+                // As in Java, the negative of anything but a number is NULL.
+                let number = operand.value(properties)?.and_then(|value| value.to_number().ok());
+                Ok(number.map(|number| Value::Number(number.negated())))
+            }
             condition => Ok(condition.evaluate(properties)?.map(Value::Boolean)),
         }
     }
@@ -161,7 +198,6 @@ impl Expression {
                 let value = self.value(properties)?;
                 Ok(value.and_then(|value| if let Value::Boolean(value) = value { Some(value) } else { None }))
             }
-            Expression::PropertyAsCondition(property) => Ok(properties[*property].map(|_| false)),
             Expression::Not(condition) => Ok(condition.evaluate(properties)?.map(|is_true| !is_true)),
             Expression::And(conditions) => {
                 short_circuit(false, conditions.iter().map(|item| item.evaluate(properties)))
@@ -177,9 +213,8 @@ impl Expression {
                 evaluate_comparison(*op, left.value(properties)?, right, properties)
             }
             Expression::Between { operands, negated } => between(operands, *negated, properties),
-            Expression::In { property, texts, negated } => {
-                let is_listed = |text: &str| texts.binary_search_by(|item| item.as_str().cmp(text)).is_ok();
-                Ok(properties[*property].map(|text| is_listed(text) != *negated))
+            Expression::In { property, list, negated } => {
+                properties[*property].map(|text| Ok(list.contains(text)? != *negated)).transpose()
             }
             Expression::Substring { position, operand, pattern, negated } => {
                 // If the property is absent, substring conditions are false, whereas most other conditions are unknown.
@@ -194,23 +229,24 @@ impl Expression {
 }
 
 /// Evaluates AND or OR. `decisive` is the operand value that settles the result and ends the evaluation: false for AND,
-/// true for OR. If no operand has that value and one is unknown, the result is unknown.
+/// true for OR. If no operand has that value, an error takes precedence over unknown. The order of the operands
+/// therefore does not matter.
 fn short_circuit(decisive: bool, results: impl Iterator<Item = ConditionResult>) -> ConditionResult {
-    let mut result_so_far = Some(!decisive);
+    let mut result_so_far = Ok(Some(!decisive));
     for result in results {
-        match result? {
-            Some(is_true) if is_true == decisive => return Ok(Some(decisive)),
-            Some(_) => {}
-            None => result_so_far = None,
+        match result {
+            Ok(Some(is_true)) if is_true == decisive => return result,
+            Ok(Some(_)) => {}
+            Ok(None) | Err(Incomparable) => result_so_far = result_so_far.and(result),
         }
     }
-    Ok(result_so_far)
+    result_so_far
 }
 
 /// Evaluates `=` as Java does: `NULL = NULL` is true, `value = NULL` is false, and `NULL = value` is unknown.
 fn equal(left: Option<Value<&str>>, right: Option<Value<&str>>) -> ConditionResult {
     match (left, right) {
-        (Some(left), Some(right)) => Ok(Some(compare(left, right)?.is_eq())),
+        (Some(left), Some(right)) => is_equal(left, right).map(Some),
         (Some(_), None) => Ok(Some(false)),
         (None, Some(_)) => Ok(None),
         (None, None) => Ok(Some(true)),

@@ -30,10 +30,8 @@ pub(super) enum Token<'t> {
     RightParen,
     Plus,
     Minus,
-    /// A whole number, without the `L` that may follow it.
-    Integer(&'t str),
-    /// A number with a fraction or an exponent.
-    Float(&'t str),
+    /// A number, without the `L` that may follow a whole one.
+    Number(&'t str),
     /// The contents of a string literal, in which a quote is still escaped as two quotes.
     Text(&'t str),
     /// The name of a message property.
@@ -178,11 +176,11 @@ fn lex_number(rest: &str) -> Option<(Token<'_>, usize)> {
     };
     if fraction_len + exponent_len > 0 {
         let length = mantissa_len + exponent_len;
-        return Some((Token::Float(&rest[..length]), length));
+        return Some((Token::Number(&rest[..length]), length));
     }
     let integer_digits = if rest.starts_with('0') { 1 } else { integer_digits };
     let is_long = !rest.starts_with('0') && rest[integer_digits..].starts_with(['l', 'L']);
-    Some((Token::Integer(&rest[..integer_digits]), integer_digits + usize::from(is_long)))
+    Some((Token::Number(&rest[..integer_digits]), integer_digits + usize::from(is_long)))
 }
 
 fn is_identifier_byte(byte: u8) -> bool {

@@ -5,22 +5,21 @@
 //! Expression --evaluate(properties)--> true | false | unknown | an error
 //! ```
 //!
-//! A message matches only if the result is true. Apart from the differences listed last, the parser rejects the same
-//! expressions as Java, and every other expression gives the same result as in Java for every message;
-//! `tests/interop/sql92.rs` compares the two. Java's quirks therefore apply here too:
+//! A message matches only if the result is true. An expression gives the same result as in Java, except where Java
+//! drops messages that the expression selects. `tests/interop/sql92.rs` compares the two.
 //!
-//! - Properties are strings and are converted to the type of the other operand. `a > 1` is an error if `a` is `1.5` or
-//!   `3000000000`, and an error filters the message out, regardless of what follows an `OR`.
-//! - A property name without a comparison is never true, strings can only be compared for equality, and the literal
-//!   `0.0` is a syntax error.
-//! - Input after a complete expression is ignored: `LIKE` is not an operator, so `a LIKE 'x'` means `a`.
-//!   [`Filter::ignored_from`] reports this so that the caller can warn about it.
-//!
-//! Unlike in Java, non-ASCII digits and hexadecimal floats in properties are not numbers, and an expression must stay
-//! within `LENGTH_MAX` and `NESTING_MAX`.
+//! - Numbers are compared by their exact value (`number.rs`). Java converts a property to the type of the literal, so
+//!   its `a > 1` fails for `1.5` and `3000000000`. `IN` also takes numbers.
+//! - A failed comparison filters a message out only if the result depends on it. In Java, it also hides what follows
+//!   an `OR`.
+//! - Text after a complete expression, and a property that is used as a condition, are syntax errors. Java accepts
+//!   both, so `a LIKE 'x'` and `NOT a = 1` match nothing there.
+//! - `NaN`, `1d`, non-ASCII digits and hexadecimal floats in properties are not numbers.
+//! - An expression must stay within `LENGTH_MAX` and `NESTING_MAX`.
 
 mod expression;
 mod lexer;
+mod number;
 mod parser;
 mod value;
 
@@ -67,7 +66,7 @@ impl fmt::Display for SyntaxError {
 }
 
 /// A parsed filter expression.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter {
     condition: Expression,
     property_indexes: HashMap<String, PropertyIndex>,
@@ -75,11 +74,7 @@ pub struct Filter {
     scans_per_property: Vec<usize>,
     /// The part of [`Evaluation::cost`] that does not depend on the message.
     fixed_cost: usize,
-    ignored_from: Option<usize>,
 }
-
-/// `Eq` is sound because number literals are never NaN.
-impl Eq for Filter {}
 
 impl Filter {
     /// Parses a filter expression.
@@ -90,16 +85,10 @@ impl Filter {
         parser::parse(text)
     }
 
-    /// Returns the character position from which trailing input is ignored, if there is any.
-    #[must_use]
-    pub fn ignored_from(&self) -> Option<usize> {
-        self.ignored_from
-    }
-
     /// Evaluates the filter for a message with these properties; `None` is SQL's unknown.
     ///
     /// # Errors
-    /// [`Incomparable`] if a property cannot be converted to the type that it is compared with.
+    /// [`Incomparable`] if the result depends on a property that is compared as a number, but is none.
     pub fn evaluate(&self, properties: &str) -> Result<Option<bool>, Incomparable> {
         self.condition.evaluate(&self.prepare(properties).values)
     }

@@ -5,21 +5,22 @@
 //! and          equality (AND equality)*
 //! equality     comparison (= comparison | <> comparison | IS [NOT] NULL)*
 //! comparison   operand ((< | > | <= | >=) operand | [NOT] predicate)*
-//! predicate    BETWEEN operand AND operand | IN '(' string (, string)* ')'
+//! predicate    BETWEEN operand AND operand | IN '(' item (, item)* ')'
 //!              | (CONTAINS | STARTSWITH | ENDSWITH) string
+//! item         string | [+ | -] number
 //! operand      + operand | - operand | NOT operand | literal | property | '(' or ')'
 //! ```
 
 use hashbrown::HashMap;
 
-use super::expression::{ComparisonOp, Expression, MatchPosition, PropertyIndex};
+use super::expression::{ComparisonOp, Expression, List, MatchPosition, PropertyIndex};
 use super::lexer::{Lexer, Token};
-use super::value::{self, Value};
+use super::number::Number;
+use super::value::{Value, compare_numeric};
 use super::{Filter, LENGTH_MAX, NESTING_MAX, SyntaxError};
 
 type ParseResult = Result<Expression, SyntaxError>;
 
-/// Parses the condition at the start of `text`. As in Java, any text after it is ignored.
 pub(super) fn parse(text: &str) -> Result<Filter, SyntaxError> {
     let lexer = Lexer::new(text);
     if text.len() > LENGTH_MAX {
@@ -29,18 +30,12 @@ pub(super) fn parse(text: &str) -> Result<Filter, SyntaxError> {
     parser.advance()?;
     let start = parser.position;
     let expression = parser.or_expression()?;
+    parser.expect(Token::End, "an operator or the end of the expression is expected")?;
     let condition = parser.require_condition(start, expression)?;
-    let ignored_from = (parser.token != Token::End).then(|| text[..parser.position].chars().count());
     // `cost` counts how often an evaluation scans the value of each property, and returns the remaining, fixed cost.
     let mut scans = vec![0; parser.property_indexes.len()];
     let fixed_cost = condition.cost(&mut scans);
-    Ok(Filter {
-        condition,
-        property_indexes: parser.property_indexes,
-        scans_per_property: scans,
-        fixed_cost,
-        ignored_from,
-    })
+    Ok(Filter { condition, property_indexes: parser.property_indexes, scans_per_property: scans, fixed_cost })
 }
 
 struct Parser<'t> {
@@ -92,10 +87,14 @@ impl<'t> Parser<'t> {
         if operators_so_far < 2 { Ok(()) } else { self.enter_nesting() }
     }
 
-    /// Converts the expression that starts at `position` to a condition, or fails if it cannot be one.
+    /// Returns the expression that starts at `position`, or fails if it is not a condition.
     fn require_condition(&self, position: usize, expression: Expression) -> ParseResult {
         match expression {
-            Expression::Property(property) => Ok(Expression::PropertyAsCondition(property)),
+            Expression::Property(_) => {
+                let reason =
+                    "a property where a condition is expected: write a = TRUE, or NOT (a = 1) with parentheses";
+                Err(self.lexer.error(position, reason))
+            }
             condition if condition.is_condition() => Ok(condition),
             _ => Err(self.lexer.error(position, "a value where a condition is expected")),
         }
@@ -199,7 +198,7 @@ impl<'t> Parser<'t> {
     /// Checks that the operands of an ordering comparison are numbers or properties.
     fn check_numeric_operands(&self, position: usize, operands: &[&Expression]) -> Result<(), SyntaxError> {
         let is_numeric = |operand: &&Expression| match operand {
-            Expression::Literal(value) => value.as_ref().is_some_and(Value::is_number),
+            Expression::Literal(value) => matches!(value, Some(Value::Number(_))),
             other => !other.is_condition(),
         };
         let reason = "only numbers and properties can be compared with < or >";
@@ -235,7 +234,7 @@ impl<'t> Parser<'t> {
         let high = self.operand()?;
         self.check_numeric_operands(position, &[&value, &low, &high])?;
         if let (false, Expression::Literal(Some(low)), Expression::Literal(Some(high))) = (negated, &low, &high)
-            && value::compare(high.borrowed(), low.borrowed()).is_ok_and(std::cmp::Ordering::is_lt)
+            && compare_numeric(high.borrowed(), low.borrowed()).is_ok_and(std::cmp::Ordering::is_lt)
         {
             return Err(self.lexer.error(position, "the first bound of BETWEEN is greater than the second"));
         }
@@ -244,17 +243,35 @@ impl<'t> Parser<'t> {
 
     fn in_list(&mut self, position: usize, left: Expression, negated: bool) -> ParseResult {
         self.expect(Token::LeftParen, "( is expected after IN")?;
-        let mut texts = vec![self.string_literal()?];
-        while self.accept(Token::Comma)? {
-            texts.push(self.string_literal()?);
+        let (mut texts, mut numbers) = (Vec::new(), Vec::new());
+        loop {
+            match self.token {
+                Token::Text(_) => texts.push(self.string_literal()?),
+                _ => numbers.push(self.listed_number()?),
+            }
+            if !self.accept(Token::Comma)? {
+                break;
+            }
         }
         self.expect(Token::RightParen, "a comma or ) is expected")?;
-        texts.sort();
-        texts.dedup();
         match left {
-            Expression::Property(property) => Ok(Expression::In { property, texts, negated }),
+            Expression::Property(property) => Ok(Expression::In { property, list: List::new(texts, numbers), negated }),
             _ => Err(self.lexer.error(position, "a property is expected before IN")),
         }
+    }
+
+    fn listed_number(&mut self) -> Result<Number<String>, SyntaxError> {
+        let is_negative = !self.accept(Token::Plus)? && self.accept(Token::Minus)?;
+        let Token::Number(text) = self.token else {
+            return Err(self.error("a string in single quotes or a number is expected"));
+        };
+        let number = self.number(self.position, text)?;
+        self.advance()?;
+        Ok(if is_negative { number.negated() } else { number }.into_owned())
+    }
+
+    fn number<'n>(&self, position: usize, text: &'n str) -> Result<Number<&'n str>, SyntaxError> {
+        Number::parse(text).ok_or_else(|| self.lexer.error(position, "a number whose exponent is too large"))
     }
 
     fn string_literal(&mut self) -> Result<String, SyntaxError> {
@@ -291,24 +308,13 @@ impl<'t> Parser<'t> {
 
     /// Converts a token to the value of a literal. `None` is NULL.
     fn literal(&self, position: usize, token: Token<'_>) -> Result<Option<Value<String>>, SyntaxError> {
-        let error = |reason| Err(self.lexer.error(position, reason));
         Ok(Some(match token {
             Token::Null => return Ok(None),
             Token::True => Value::Boolean(true),
             Token::False => Value::Boolean(false),
             Token::Text(text) => Value::Text(text.replace("''", "'")),
-            // An integer is an `Int` if it fits, and otherwise a `Long`.
-            Token::Integer(digits) => match (digits.parse(), digits.parse()) {
-                (Ok(number), _) => Value::Int(number),
-                (_, Ok(number)) => Value::Long(number),
-                _ => return error("a number greater than 9223372036854775807"),
-            },
-            Token::Float(digits) => match value::parse_double(digits) {
-                Ok(number) if number > 0.0 && number.is_finite() => Value::Double(number),
-                Ok(number) if number.is_finite() => return error("a fraction that is 0 or too close to it: write 0"),
-                _ => return error("a number that is too large"),
-            },
-            _ => return error("a property, a literal or ( is expected"),
+            Token::Number(text) => Value::Number(self.number(position, text)?.into_owned()),
+            _ => return Err(self.lexer.error(position, "a property, a literal or ( is expected")),
         }))
     }
 }

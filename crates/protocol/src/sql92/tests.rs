@@ -1,4 +1,6 @@
-//! Tests of the semantics of SQL92 filter expressions. `tests/interop/sql92.rs` checks that Java agrees.
+//! Tests of the semantics of SQL92 filter expressions. `tests/interop/sql92.rs` compares them with Java's.
+
+use proptest::prelude::*;
 
 use super::*;
 
@@ -35,21 +37,26 @@ fn conditions_are_true_false_or_unknown() {
             "x > 1.4 /* a comment */ -- and another one\n AND TRUE",
             "none = nothing",
             "(a = 5) = TRUE",
-            "- -a IS NULL",
+            "TRUE = b",
+            "-a = -5 AND -t IS NULL",
+            "a IN ('text', -5, +5.0) AND t IN ('text', 5)",
         ],
     );
-    check_all(Ok(Some(false)), &["a <> 5", "a", "NOT a = 5", "none CONTAINS 'x'", "none NOT CONTAINS 'x'", "a = none"]);
+    check_all(
+        Ok(Some(false)),
+        &["a <> 5", "NOT (a = 5)", "x = 1", "none CONTAINS 'x'", "none NOT CONTAINS 'x'", "a = none"],
+    );
     check_all(
         Ok(None),
-        &["none", "none = a", "none > 1", "none NOT IN ('x')", "none BETWEEN 1 AND 2", "NULL", "a = 5 AND NULL"],
+        &["none = a", "none > 1", "none NOT IN ('x')", "none BETWEEN 1 AND 2", "NULL", "a = 5 AND NULL"],
     );
 }
 
 #[test]
-fn a_type_mismatch_filters_the_message_out() {
-    check_all(Err(Incomparable), &["t > 1", "x = 1", "t > a", "TRUE = b", "t > 1 OR a = 5"]);
-    check_all(Ok(Some(true)), &["a = 5 OR t > 1", "x > a OR x < a"]);
-    assert!(!Filter::parse("t > 1 OR a = 5").unwrap().matches(PROPERTIES));
+fn a_property_that_is_no_number_filters_the_message_out_unless_the_rest_decides() {
+    check_all(Err(Incomparable), &["t > 1", "NOT (t > 1)", "t > a", "t NOT IN (1)", "t > 1 OR none > 1 OR a = 6"]);
+    check_all(Ok(Some(true)), &["a = 5 OR t > 1", "t > 1 OR a = 5", "NOT (t > 1 AND a = 6)", "x > a OR x < a"]);
+    assert!(!Filter::parse("t > 1 AND a = 5").unwrap().matches(PROPERTIES));
 }
 
 #[test]
@@ -73,11 +80,11 @@ fn syntax_errors_report_their_position() {
     check_error("5", "a value where a condition is expected, at character 1 of the expression: 5");
     for invalid in [
         "a BETWEEN 2 AND 1",
-        "a IN (1)",
+        "a IN ()",
+        "a IN (1,)",
+        "a IN (b)",
         "(a = 1) IN ('x')",
-        "a = 9223372036854775808",
-        "a > 0.0",
-        "a > 1e999",
+        "a > 1e2147483648",
         "(a = 1",
         "a NOT 1",
         "a IS 1",
@@ -93,17 +100,16 @@ fn syntax_errors_report_their_position() {
 }
 
 #[test]
-fn trailing_input_is_ignored_and_reported() {
-    let ignored_from = |expression: &str| Filter::parse(expression).unwrap().ignored_from();
-    assert_eq!(ignored_from("a = 1 "), None);
-    assert_eq!(ignored_from("a LIKE 'x'"), Some(2));
-    assert_eq!(ignored_from("a = 007"), Some(5));
+fn what_java_reads_as_another_expression_is_refused() {
+    let place = |expression: &str| Filter::parse(expression).expect_err(expression).place;
+    assert_eq!(["a LIKE 'x'", "a = 007", "a = 1 b = 2", "a > 1,000", "a > 5k"].map(place), [2, 5, 6, 5, 5]);
+    assert_eq!(["vip", "NOT a = 5", "NOT a IS NULL", "a = 1 OR b"].map(place), [0, 4, 4, 9]);
 }
 
 #[test]
 fn deep_or_long_expressions_do_not_overflow_the_stack() {
     let chain = |part: &str, count: usize| format!("a{}", part.repeat(count));
-    let nested = |count: usize| format!("{}a{}", "(".repeat(count), ")".repeat(count));
+    let nested = |count: usize| format!("{}a = 6{}", "(".repeat(count), ")".repeat(count));
     assert!(Filter::parse(&nested(NESTING_MAX - 1)).is_ok_and(|filter| !filter.matches(PROPERTIES)));
     for too_deep in [
         nested(NESTING_MAX),
@@ -111,28 +117,87 @@ fn deep_or_long_expressions_do_not_overflow_the_stack() {
         chain(" IS NULL", 5_000),
         // Each chain of 60 comparisons is within the nesting limit. Their depths add up, however, because the one in
         // parentheses is the first operand of the other.
-        format!("({} OR a){}", chain(" = a", 60), " = a".repeat(60)),
+        format!("({} OR TRUE){}", chain(" = a", 60), " = a".repeat(60)),
         "NOT ".repeat(10_000),
         "-".repeat(LENGTH_MAX),
     ] {
         assert!(Filter::parse(&too_deep).is_err(), "{} bytes", too_deep.len());
     }
-    assert!(Filter::parse(&chain(" = 5 OR a", 5_000)).is_ok_and(|filter| filter.matches(PROPERTIES)));
-    assert!(Filter::parse(&chain(" = a = a OR a", 1_000)).is_ok());
+    assert!(Filter::parse(&(chain(" = 5 OR a", 5_000) + " = 5")).is_ok_and(|filter| filter.matches(PROPERTIES)));
+    assert!(Filter::parse(&(chain(" = a = a OR a", 1_000) + " = a")).is_ok());
     assert!(Filter::parse(&" ".repeat(LENGTH_MAX + 1)).is_err());
 }
 
+fn evaluate_for(expression: &str, amount: &str) -> Result<Option<bool>, Incomparable> {
+    Filter::parse(expression).unwrap().evaluate(&format!("amount\u{1}{amount}"))
+}
+
 #[test]
-fn an_integer_literal_does_not_match_a_property_with_a_fraction() {
-    let matches = |expression: &str, amount: &str| {
-        Filter::parse(expression).unwrap().matches(&format!("amount\u{1}{amount}\u{2}"))
-    };
-    assert!(matches("amount > 100", "150"));
-    assert!(!matches("amount > 100", "150.5"));
-    assert!(!matches("NOT (amount > 100)", "150.5"));
-    assert!(!matches("amount > 100", "3000000000"));
-    for amount in ["150", "150.5", "3000000000"] {
-        assert!(matches("amount > 100.0", amount), "{amount}");
+fn numbers_are_compared_by_their_exact_value() {
+    for (expression, amounts) in [
+        ("amount > 100", &["150", "150.5", "3000000000", "100.000000000000000000001", "1E400", "Infinity"][..]),
+        ("amount = 100", &["100.0", "+100", "0100", " 100 ", "1e2", "100.", ".1E+3"]),
+        ("amount = 0.0", &["0", "-0", "-0.00e5"]),
+        ("amount < -1e999", &["-Infinity"]),
+        ("amount > 9007199254740992.0", &["9007199254740993"]),
+        ("amount IN (18446744073709551615) AND amount <> 18446744073709551614", &["18446744073709551615"]),
+    ] {
+        for amount in amounts {
+            assert_eq!(evaluate_for(expression, amount), Ok(Some(true)), "{expression} with {amount}");
+        }
+    }
+    for amount in ["NaN", "inf", "5f", "0x10", "1,000", "1.2.3", "1e", "e1", ".", "-", "+-1", "1e2147483648", "５"] {
+        assert_eq!(evaluate_for("amount <> 1", amount), Err(Incomparable), "{amount}");
+    }
+}
+
+/// Generates three numbers, each in thousandths and as a text. They are close together, so that they are often equal
+/// and a rounded comparison would confuse them.
+fn neighbors() -> impl Strategy<Value = [(i128, String); 3]> {
+    let power_of_two = |exponent: u32| 1_000_i128 << exponent;
+    let limits = [0, 1_000, 100_000, power_of_two(31), power_of_two(53), power_of_two(63), power_of_two(64)];
+    let base = prop_oneof![prop::sample::select(limits.to_vec()), 0..i128::MAX / 2];
+    let distance = prop::sample::select(vec![-1_000, -1, 0, 1, 500, 1_000]);
+    (base, any::<bool>(), prop::array::uniform3((distance, 0..4))).prop_map(|(base, is_negative, spellings)| {
+        spellings.map(|(distance, form)| {
+            let thousandths = if is_negative { -base } else { base } + distance;
+            let (sign, digits) = (if thousandths < 0 { "-" } else { "" }, thousandths.unsigned_abs());
+            let decimal = format!("{sign}{}.{:03}", digits / 1_000, digits % 1_000);
+            let text = match form {
+                0 => decimal.trim_end_matches('0').trim_end_matches('.').to_owned(),
+                1 => decimal,
+                2 => format!("{sign}{digits}e-3"),
+                _ => format!("{sign}0.00{digits}E{}", digits.to_string().len() - 1),
+            };
+            (thousandths, text)
+        })
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 2_000, rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+
+    #[test]
+    fn every_operator_agrees_with_exact_arithmetic([(a, a_text), one, other] in neighbors()) {
+        let ((low, low_text), (high, high_text)) = (one.clone().min(other.clone()), one.max(other));
+        let properties = format!("a\u{1}{a_text}\u{2}low\u{1}{low_text}");
+        for (expression, expected) in [
+            (format!("a = {low_text}"), a == low),
+            (format!("{low_text} <> a"), a != low),
+            (format!("a < {low_text}"), a < low),
+            (format!("a <= {high_text}"), a <= high),
+            (format!("{low_text} > a"), low > a),
+            (format!("-a >= -({low_text})"), -a >= -low),
+            (format!("{a_text} < {high_text}"), a < high),
+            ("a > low".to_owned(), a > low),
+            (format!("a BETWEEN {low_text} AND {high_text}"), (low..=high).contains(&a)),
+            (format!("a NOT BETWEEN {low_text} AND {high_text}"), !(low..=high).contains(&a)),
+            (format!("a IN ({high_text}, 1e99, {low_text}, -1e99)"), a == low || a == high),
+            (format!("a NOT IN ({low_text}, 'x')"), a != low),
+        ] {
+            let result = Filter::parse(&expression).map(|filter| filter.evaluate(&properties));
+            prop_assert_eq!(result, Ok(Ok(Some(expected))), "{} with a = {}", expression, a_text);
+        }
     }
 }
 
@@ -147,7 +212,9 @@ fn the_estimated_cost_counts_every_scan_of_a_long_property_value() {
     const VALUE_BYTES: usize = 10_000;
     let properties = format!("a\u{1}{}\u{2}", "0".repeat(VALUE_BYTES));
     let cost = |term: &str| Filter::parse(&[term; TERMS].join(" OR ")).unwrap().prepare(&properties).cost();
-    for (term, scans) in [("a CONTAINS 'x'", 1), ("a > 1", 1), ("a = 1", 1), ("a <> a", 2), ("a BETWEEN 1 AND 2", 2)] {
+    for (term, scans) in
+        [("a CONTAINS 'x'", 1), ("a > 1", 1), ("a IN (1)", 1), ("a = 1", 1), ("a <> a", 2), ("a BETWEEN 1 AND 2", 2)]
+    {
         assert!(cost(term) >= scans * TERMS * VALUE_BYTES, "{term}");
     }
     for term in ["a = 'x'", "a IN ('x', 'y')", "b > 1"] {

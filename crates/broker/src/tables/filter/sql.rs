@@ -42,9 +42,6 @@ const PARSE_COST_PER_BYTE: usize = 16;
 /// The cost of lookups and parsing after which a turn accepts no more requests. It equals the cost of parsing 32 KiB.
 const TURN_COST_MAX: usize = PARSE_COST_PER_BYTE * (32 << 10);
 
-/// The maximum number of characters of an expression shown in a log line.
-const LOGGED_CHARS_MAX: usize = 200;
-
 /// A pull's search for matching messages: its filter, how many more messages it may skip, and its deadline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SqlSearch {
@@ -211,15 +208,6 @@ impl FilterCache {
         }
         self.turn_cost += PARSE_COST_PER_BYTE * expression.len();
         let filter = Arc::new(Filter::parse(expression)?);
-        if let Some(characters) = filter.ignored_from() {
-            let expression: String = expression.chars().take(LOGGED_CHARS_MAX).collect();
-            tracing::warn!(
-                expression,
-                characters,
-                "only the leading characters of a consumer's SQL92 expression are evaluated and the rest is \
-                 ignored, as in Java"
-            );
-        }
         if self.expression_bytes + expression.len() > CACHE_BYTES_MAX {
             (self.by_expression, self.expression_bytes) = (HashMap::new(), 0);
         }
