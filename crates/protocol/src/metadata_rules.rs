@@ -1,9 +1,9 @@
 //! The rules for the settings and attributes of topics and groups (Java: `AttributeParser`, `AttributeUtil`,
 //! `TopicAttributes`). A broker enforces them, and `admin` checks them before it sends a change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::body::group::SubscriptionGroupConfig;
+use crate::body::group::{GroupRetryPolicyType, SubscriptionGroupConfig};
 use crate::delivery_limit::{MAX_RATE, PAUSED, RATE_MAX};
 use crate::retention::{RESERVE_TIME, RETENTION_BYTES, RETENTION_MILLIS};
 use crate::topic_name;
@@ -36,8 +36,8 @@ enum AllowedValues {
     OneOf(&'static [&'static str], &'static [(&'static str, &'static str)]),
     /// An integer between the minimum and the maximum, inclusive.
     Number(i64, i64),
-    /// Any text.
-    Text,
+    /// The name of a topic.
+    Topic,
 }
 
 /// The change that asks for a batch consume queue. Every topic accepts batches, so it is accepted. It is not stored,
@@ -76,7 +76,7 @@ const BOOLEAN: AllowedValues = AllowedValues::OneOf(&["true", "false"], &[]);
 /// The attributes of groups (Java: `SubscriptionGroupAttributes.ALL`).
 const GROUP_ATTRIBUTES: &[AttributeSpec] = &[
     AttributeSpec { name: "priority.factor", changeable: true, values: AllowedValues::Number(0, 100) },
-    AttributeSpec { name: "lite.bind.topic", changeable: true, values: AllowedValues::Text },
+    AttributeSpec { name: "lite.bind.topic", changeable: true, values: AllowedValues::Topic },
     AttributeSpec {
         name: "lite.sub.model",
         changeable: true,
@@ -90,7 +90,15 @@ const GROUP_ATTRIBUTES: &[AttributeSpec] = &[
         changeable: true,
         values: AllowedValues::Number(10, i64::MAX),
     },
-    AttributeSpec { name: "lite.sub.wildcard", changeable: true, values: AllowedValues::Text },
+    // Java and mqcontainer brokers look only at whether this attribute is present, so `false` would mean true.
+    AttributeSpec {
+        name: "lite.sub.wildcard",
+        changeable: true,
+        values: AllowedValues::OneOf(
+            &["true"],
+            &[("false", "omit the attribute, or remove it with -lite.sub.wildcard")],
+        ),
+    },
     // Java lacks these two.
     AttributeSpec { name: MAX_RATE, changeable: true, values: AllowedValues::Number(1, RATE_MAX as i64) },
     AttributeSpec { name: PAUSED, changeable: true, values: BOOLEAN },
@@ -133,14 +141,6 @@ pub fn apply_topic_attribute_changes(
     apply_changes(TOPIC_ATTRIBUTES, current, &changes)
 }
 
-/// Returns a group's attributes after applying `changes`, by the same rules as `apply_topic_attribute_changes`.
-pub fn apply_group_attribute_changes(
-    current: Option<&Attributes>,
-    changes: &Attributes,
-) -> Result<Attributes, RuleError> {
-    apply_changes(GROUP_ATTRIBUTES, current, changes)
-}
-
 fn apply_changes(
     specs: &[AttributeSpec],
     current: Option<&Attributes>,
@@ -174,8 +174,11 @@ fn apply_changes(
             return Err(RuleError::Attribute(format!("attempt to delete a nonexistent key: {name}")));
         }
         // A tool that creates a topic on every replica repeats its request, because slaves forward it to the master.
-        let is_repeated = is_addition && altered.get(name) == Some(value);
-        if current.is_some() && !spec.changeable && !is_repeated {
+        // And a stored value that these rules refuse must not block a change of something else.
+        if is_addition && altered.get(name) == Some(value) {
+            continue;
+        }
+        if current.is_some() && !spec.changeable {
             return Err(RuleError::Attribute(format!("attempt to update an unchangeable attribute. key: {name}")));
         }
         if is_addition {
@@ -205,11 +208,12 @@ fn validate_value(spec: &AttributeSpec, value: &str) -> Result<(), RuleError> {
         AllowedValues::Number(min, max) => {
             Err(RuleError::Attribute(format!("value {value:?} of {name} is not in range({min}, {max})")))
         }
-        AllowedValues::Text => Ok(()),
+        AllowedValues::Topic => topic_name::check_topic(value)
+            .map_err(|error| RuleError::Attribute(format!("value {value:?} of {name} is not a topic name: {error}"))),
     }
 }
 
-/// Checks a group's name and queue count.
+/// Checks a group's name and queue count. A group that passes can be served, whatever its other settings are.
 pub fn check_group(group: &SubscriptionGroupConfig) -> Result<(), RuleError> {
     let name = &group.group_name;
     topic_name::check_group(name).map_err(|error| RuleError::InvalidParameter(error.to_string()))?;
@@ -219,6 +223,56 @@ pub fn check_group(group: &SubscriptionGroupConfig) -> Result<(), RuleError> {
         return Err(RuleError::InvalidParameter(reason));
     }
     Ok(())
+}
+
+/// Checks a request that creates a group or replaces `current`, and returns the group's attributes after it.
+///
+/// A setting that the group already has is accepted even if it is out of range. Stored tables can have such values, and
+/// every request repeats all settings, so a refusal would prevent unrelated changes, such as pausing the group.
+///
+/// # Errors
+/// The name, a setting or a change of the attributes is invalid.
+pub fn check_group_update(
+    current: Option<&SubscriptionGroupConfig>,
+    update: &SubscriptionGroupConfig,
+) -> Result<Attributes, RuleError> {
+    check_group(update)?;
+    let stored = current.map(settings_below_minimum).unwrap_or_default();
+    if let Some(LowSetting { name, value, min }) = settings_below_minimum(update).difference(&stored).next() {
+        let reason = format!("{name} of group {} is {value}, expected {min} or more", update.group_name);
+        return Err(RuleError::InvalidParameter(reason));
+    }
+    apply_changes(GROUP_ATTRIBUTES, current.map(|current| &current.attributes), &update.attributes)
+}
+
+/// A numeric setting of a group that is below its minimum.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct LowSetting {
+    name: &'static str,
+    value: i64,
+    min: i64,
+}
+
+fn settings_below_minimum(group: &SubscriptionGroupConfig) -> BTreeSet<LowSetting> {
+    let mut found = BTreeSet::new();
+    let mut check = |name, value: i64, min: i64| found.extend((value < min).then_some(LowSetting { name, value, min }));
+    check("retryMaxTimes", group.retry_max_times.into(), 0);
+    check("consumeTimeoutMinute", group.consume_timeout_minute.into(), 1);
+    check("brokerId", group.broker_id, 0);
+    check("whichBrokerWhenConsumeSlowly", group.which_broker_when_consume_slowly, 0);
+    let policy = &group.group_retry_policy;
+    match (policy.kind, &policy.customized_retry_policy, &policy.exponential_retry_policy) {
+        (GroupRetryPolicyType::Customized, Some(customized), _) => {
+            customized.next.iter().for_each(|millis| check("a retry delay", *millis, 0));
+        }
+        (GroupRetryPolicyType::Exponential, _, Some(exponential)) => {
+            check("the initial retry delay", exponential.initial, 0);
+            check("the maximum retry delay", exponential.max, exponential.initial);
+            check("the multiplier of the retry delay", exponential.multiplier, 1);
+        }
+        _ => {}
+    }
+    found
 }
 
 /// Maximum number of queues per topic. Java accepts any number, but many requests loop over all queues.
@@ -278,6 +332,43 @@ mod tests {
         );
         check(None, "+message.type=MIXED", Ok("message.type=MIXED"));
         check(None, "+cleanup.policy=KEEP", Err(r#"1 value "KEEP" of cleanup.policy is not in set: ["DELETE"]"#));
+    }
+
+    fn group(settings: &str) -> SubscriptionGroupConfig {
+        crate::json::from_java(format!(r#"{{"groupName":"g",{settings}}}"#).as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn a_group_setting_out_of_range_is_refused_unless_the_group_has_it() {
+        let exponential =
+            |fields| format!(r#""groupRetryPolicy":{{"type":"EXPONENTIAL","exponentialRetryPolicy":{{{fields}}}}}"#);
+        for (settings, expected) in [
+            (r#""retryMaxTimes":-1"#, "retryMaxTimes of group g is -1, expected 0 or more"),
+            (r#""consumeTimeoutMinute":0"#, "consumeTimeoutMinute of group g is 0, expected 1 or more"),
+            (r#""brokerId":-1"#, "brokerId of group g is -1"),
+            (r#""whichBrokerWhenConsumeSlowly":-1"#, "whichBrokerWhenConsumeSlowly of group g is -1"),
+            (r#""groupRetryPolicy":{"customizedRetryPolicy":{"next":[5,-5]}}"#, "a retry delay of group g is -5"),
+            (&exponential(r#""initial":-1"#), "the initial retry delay of group g is -1"),
+            (&exponential(r#""max":60"#), "the maximum retry delay of group g is 60, expected 5000 or more"),
+            (&exponential(r#""multiplier":0"#), "the multiplier of the retry delay of group g is 0"),
+        ] {
+            let invalid = group(settings);
+            for current in [None, Some(&group(r#""retryMaxTimes":0"#))] {
+                let error = check_group_update(current, &invalid).unwrap_err().to_string();
+                assert!(error.starts_with(expected), "{error}");
+            }
+            assert!(check_group_update(Some(&invalid), &invalid).is_ok(), "{settings}");
+        }
+    }
+
+    #[test]
+    fn a_lite_attribute_that_would_mean_something_else_is_refused_unless_the_group_has_it() {
+        for (name, value) in [("lite.sub.wildcard", "false"), ("lite.sub.wildcard", "no"), ("lite.bind.topic", "")] {
+            let [stored, update] =
+                ["", "+"].map(|sign| group(&format!(r#""attributes":{{"{sign}{name}":"{value}"}}"#)));
+            assert!(check_group_update(None, &update).unwrap_err().to_string().contains(name));
+            assert_eq!(check_group_update(Some(&stored), &update).unwrap(), stored.attributes);
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Parsing of the properties of timer messages.
 
 use super::ids::Millis;
-use super::properties::{self, key};
+use super::properties::{self, key, value};
 
 /// The properties that control a timer message's delivery, extracted in one pass over the message's properties. If a
 /// name occurs twice, the last value counts.
@@ -58,9 +58,9 @@ impl<'p> Properties<'p> {
     #[must_use]
     pub fn delivery_time(&self, store_time: Millis) -> Option<Millis> {
         Some(match (self.delay_seconds, self.delay_millis) {
-            (Some(seconds), _) => store_time.plus(seconds.parse::<i64>().ok()?.saturating_mul(1_000)),
-            (None, Some(millis)) => store_time.plus(millis.parse().ok()?),
-            (None, None) => Millis(self.deliver_at_millis?.parse().ok()?),
+            (Some(seconds), _) => store_time.plus(value::time(seconds)?.saturating_mul(1_000)),
+            (None, Some(millis)) => store_time.plus(value::time(millis)?),
+            (None, None) => Millis(value::time(self.deliver_at_millis?)?),
         })
     }
 }

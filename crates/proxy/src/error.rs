@@ -81,6 +81,11 @@ macro_rules! require {
 }
 pub(super) use require;
 
+/// Decodes the enum field `name` of a request. The generated getters return the default for an unknown number instead.
+pub(super) fn known_enum<T: TryFrom<i32>>(name: &str, number: i32, code: Code) -> Result<T, Error> {
+    T::try_from(number).map_err(|_| Error::Refused(code, format!("{name} is {number}, which this Proxy does not know")))
+}
+
 impl Error {
     pub(super) fn refused(code: Code, reason: impl ToString) -> Error {
         Error::Refused(code, reason.to_string())

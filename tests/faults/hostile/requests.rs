@@ -170,7 +170,7 @@ fn unsupported_messages() -> Vec<Case> {
     let too_big = (13, "at most");
     vec![
         send("a delayed transaction", &[("i", "TRAN_MSG\u{1}true\u{2}DELAY\u{1}1\u{2}")], 13, "cannot be delayed"),
-        send("a non-numeric delivery time", &[("i", "TIMER_DELIVER_MS\u{1}soon\u{2}")], 13, "is not an integer"),
+        send("a non-numeric delivery time", &[("i", "TIMER_DELIVER_MS\u{1}soon\u{2}")], 13, "expected a whole number"),
         send("long properties", &[("i", &properties)], 13, "at most 32767"),
         case_with_overrides("a big body", request::SEND_MESSAGE_V2, SEND_HEADER, &[], &big, too_big),
     ]

@@ -1,6 +1,6 @@
 //! Bodies and headers that some Java release accepts although no Java client writes them.
 
-use mqcontainer::protocol::body::assignment::SetMessageRequestMode;
+use mqcontainer::protocol::body::assignment::{QueryAssignmentRequest, SetMessageRequestMode};
 use mqcontainer::protocol::body::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel};
 use mqcontainer::protocol::body::lite::LiteSubscription;
 use mqcontainer::protocol::body::topic::{TopicConfig, TopicFilterType};
@@ -45,6 +45,7 @@ fn an_unknown_enum_value_is_the_default_unless_it_selects_an_action() {
     assert_eq!(from_request::<ConsumerData>(known).unwrap(), expected);
     assert!(from_request::<LiteSubscription>(br#"{"action":"PAUSE"}"#).is_err());
     assert!(from_request::<SetMessageRequestMode>(br#"{"mode":"PUSH"}"#).is_err());
+    assert!(from_request::<QueryAssignmentRequest>(br#"{"messageModel":"ANYCAST"}"#).is_err());
 }
 
 #[test]

@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mqcontainer_protocol::metadata_rules::QUEUES_MAX;
-use mqcontainer_protocol::metadata_rules::check_group;
 use mqcontainer_protocol::metadata_rules::{
-    apply_group_attribute_changes, apply_topic_attribute_changes, parse_changes,
+    QUEUES_MAX, apply_topic_attribute_changes, check_group_update, parse_changes,
 };
 use mqcontainer_protocol::retention::TopicRetention;
 
@@ -101,13 +99,13 @@ fn rejection_of_limit(Step { broker, difference, .. }: &Step) -> Option<String> 
 /// Returns why an mqcontainer broker would reject the request that replaces `current` with `desired`.
 fn check(current: Option<&Definition>, desired: &Definition) -> Result<(), String> {
     match desired {
-        Definition::Topic(topic) => check_topic_update(current, topic),
-        Definition::Group(group) => check_group_update(current, group),
+        Definition::Topic(topic) => check_topic(current, topic),
+        Definition::Group(group) => check_group(current, group),
         _ => Ok(()),
     }
 }
 
-fn check_topic_update(current: Option<&Definition>, topic: &Topic) -> Result<(), String> {
+fn check_topic(current: Option<&Definition>, topic: &Topic) -> Result<(), String> {
     if topic.queues.max(topic.write_queue_count()) > QUEUES_MAX {
         return Err(format!("it has more than {QUEUES_MAX} queues"));
     }
@@ -120,14 +118,12 @@ fn check_topic_update(current: Option<&Definition>, topic: &Topic) -> Result<(),
     applied.map(drop).map_err(|error| error.to_string())
 }
 
-fn check_group_update(current: Option<&Definition>, group: &Group) -> Result<(), String> {
+fn check_group(current: Option<&Definition>, group: &Group) -> Result<(), String> {
     let old = match current {
-        Some(Definition::Group(old)) => Some(old.to_config().attributes),
+        Some(Definition::Group(old)) => Some(old.to_config()),
         _ => None,
     };
-    let update = group_update(current, group);
-    let applied = check_group(&update).and_then(|()| apply_group_attribute_changes(old.as_ref(), &update.attributes));
-    applied.map(drop).map_err(|error| error.to_string())
+    check_group_update(old.as_ref(), &group_update(current, group)).map(drop).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

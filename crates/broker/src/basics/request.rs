@@ -55,6 +55,12 @@ pub(crate) fn reconsume_times_max(command: &Command, requested: Option<i32>, gro
     }
 }
 
+/// Returns the invisible time that a pop or a change of that time requests, unless it is negative.
+pub(crate) fn checked_invisible_time(millis: i64) -> Result<i64, Error> {
+    let reason = || format!("invisibleTime is {millis}, expected 0 or more milliseconds");
+    if millis >= 0 { Ok(millis) } else { Err(Error::InvalidParameter { reason: reason() }) }
+}
+
 /// Decodes a request body from Java's JSON dialect.
 pub(crate) fn decode_body<T: DeserializeOwned>(command: &Command) -> Result<T, Error> {
     json::from_request(&command.body.to_bytes())

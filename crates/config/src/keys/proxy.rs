@@ -170,7 +170,7 @@ pub(super) const KEYS: &[Key] = &[
         "useDelayLevel",
         Kind::Bool,
         "false",
-        "For brokers without timer messages: round a delay up to the next delay level, or use the longest level.",
+        "For brokers without timer messages: round a delay up to the next delay level. A longer one is refused.",
     ),
     Key::new("messageDelayLevel", Kind::Delays, DELAY_LEVELS, "The brokers' delay levels, for useDelayLevel."),
     Key::new(

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::MessageQueue;
 use super::heartbeat::MessageModel;
-use crate::json::{self, enum_or_default};
+use crate::json;
 
 /// Java: `QueryAssignmentRequestBody` (400 QUERY_ASSIGNMENT).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,7 +18,6 @@ pub struct QueryAssignmentRequest {
     /// Consumer group.
     pub consumer_group: String,
     /// Clustering or broadcasting.
-    #[serde(deserialize_with = "enum_or_default")]
     pub message_model: MessageModel,
     /// The allocation strategy: `AVG` or `AVG_BY_CIRCLE`.
     pub strategy_name: String,

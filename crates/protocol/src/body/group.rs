@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use super::data_version::DataVersion;
 use super::heartbeat::SubscriptionData;
-use crate::json::enum_or_default;
 
 /// A field of the response to GET_SUBSCRIPTIONGROUP_CONFIG that marks an expiring group.
 #[doc(hidden)]
@@ -83,7 +82,7 @@ pub struct GroupRetryPolicy {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exponential_retry_policy: Option<ExponentialRetryPolicy>,
     /// Selects which of the two policies applies.
-    #[serde(rename = "type", deserialize_with = "enum_or_default")]
+    #[serde(rename = "type")]
     pub kind: GroupRetryPolicyType,
 }
 

@@ -6,12 +6,13 @@
 //! ```
 //!
 //! Each struct gives the name of its Java class, and each field gives its name on the wire. As in Java, unknown fields
-//! are ignored, an absent optional field is `None`, and a boolean is true only for "true" in any letter case.
+//! are ignored, and an absent optional field is `None`.
 //!
 //! No Java release enforces `@CFNotNull`: a missing field stays null, or zero if its type is primitive. A field is
 //! therefore required here only if Java cannot serve the request without it, and all others have a default. A missing
-//! required field and a malformed number are errors that name the field. Java instead ignores a malformed number, which
-//! can do harm: an offset reset with a malformed queue id then applies to all queues.
+//! required field and a malformed value are errors that name the field. Java instead ignores a malformed number and
+//! takes a malformed boolean for false, which can do harm: an offset reset with a malformed queue id then applies to
+//! all queues.
 
 pub mod access;
 pub mod broker_admin;
@@ -44,6 +45,7 @@ use super::command::ExtFields;
 #[expect(deprecated, reason = "released items stay reachable")]
 pub use super::deprecated::headers::RequestContext;
 use super::ids::{BrokerId, Millis, PhysicalOffset, QueueId, QueueOffset};
+use super::typed_text;
 
 /// A missing or malformed header field. The response has code 1 (SYSTEM_ERROR) and this error's text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -92,12 +94,20 @@ impl<'a> FieldValue<'a> for &'a str {
 
 impl<'a> FieldValue<'a> for bool {
     const EXPECTED: &'static str = "true or false";
-    /// As in Java's `Boolean.parseBoolean`, everything but "true" (in any letter case) is false.
     fn read(text: &'a str) -> Option<Self> {
-        Some(text.eq_ignore_ascii_case("true"))
+        read_boolean(text)
     }
     fn write(&self, name: &'static str, ext: &mut ExtFields) {
         ext.set_text(name, if *self { "true" } else { "false" });
+    }
+}
+
+/// Parses a boolean of a header or a JSON body: `true` or `false` in any letter case, or 1 or 0.
+pub(crate) fn read_boolean(text: &str) -> Option<bool> {
+    match text {
+        "true" | "1" => Some(true),
+        "false" | "0" => Some(false),
+        _ => typed_text::boolean(text),
     }
 }
 
@@ -154,8 +164,8 @@ impl<'a, T: FieldValue<'a>> HeaderField<'a> for T {
 }
 
 impl<'a, T: FieldValue<'a>> HeaderField<'a> for Option<T> {
-    /// For a numeric field, an empty string counts as absent, because the binary header format cannot distinguish an
-    /// empty value from an absent one.
+    /// Except in a text field, an empty string counts as absent, because the binary header format cannot distinguish
+    /// an empty value from an absent one.
     fn decode_field(header: &'static str, field: &'static str, text: Option<&'a str>) -> Result<Self, HeaderError> {
         match text {
             None => Ok(None),
@@ -197,7 +207,7 @@ macro_rules! header {
             /// Reads the header fields.
             ///
             /// # Errors
-            /// A required field is missing, or a numeric field is not a number.
+            /// A required field is missing, or a field is malformed.
             pub fn decode(ext: &$($lifetime)? $crate::command::ExtFields) -> Result<Self, $crate::headers::HeaderError> {
                 $(let mut $field: Option<&str> = None;)*
                 for received_field in ext.fields() {
@@ -273,7 +283,7 @@ mod tests {
     fn fields_are_required_optional_or_have_a_default() {
         let full = Sample { text: "x", number: 7, flag: false, maybe: Some(-1) };
         assert_decodes_to(
-            &[("text", "x"), ("number", "7"), ("flag", "no"), ("maybe", "-1"), ("unknown", "")],
+            &[("text", "x"), ("number", "7"), ("flag", "0"), ("maybe", "-1"), ("unknown", "")],
             Ok(full.clone()),
         );
         assert_decodes_to(&[("t", "x"), ("number", "7"), ("flag", "FALSE"), ("maybe", "-1")], Ok(full.clone()));
@@ -289,6 +299,15 @@ mod tests {
                 field: "number",
                 value: "seven".into(),
                 expected: "a 32-bit number",
+            }),
+        );
+        assert_decodes_to(
+            &[("text", "x"), ("number", "7"), ("flag", "yes")],
+            Err(HeaderError::Malformed {
+                header: "Sample",
+                field: "flag",
+                value: "yes".into(),
+                expected: "true or false",
             }),
         );
     }

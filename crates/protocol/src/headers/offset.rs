@@ -3,6 +3,7 @@
 use super::{FieldValue, header};
 use crate::command::ExtFields;
 use crate::ids::{Millis, QueueId, QueueOffset};
+use crate::typed_text::keyword;
 
 header! {
     /// Queries a group's consumer offset in a queue (14 QUERY_CONSUMER_OFFSET).
@@ -54,9 +55,8 @@ pub enum Boundary {
 
 impl<'a> FieldValue<'a> for Boundary {
     const EXPECTED: &'static str = "lower or upper";
-    /// As in Java, "upper" in any letter case means `Upper`, and everything else means `Lower`.
     fn read(text: &'a str) -> Option<Self> {
-        Some(if text.eq_ignore_ascii_case("upper") { Boundary::Upper } else { Boundary::Lower })
+        keyword(text, &["lower", "upper"]).map(|word| if word == "upper" { Boundary::Upper } else { Boundary::Lower })
     }
     fn write(&self, name: &'static str, ext: &mut ExtFields) {
         ext.set(

@@ -26,6 +26,8 @@ use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, Error, IntoDeserializer, MapAccess, SeqAccess, Visitor,
 };
 
+use crate::headers::read_boolean;
+
 /// Reads JSON with standard syntax, coercing its values to the types of `T`.
 pub(super) fn read<T: DeserializeOwned>(json: &[u8]) -> Result<T, serde_json::Error> {
     let mut reader = serde_json::Deserializer::from_slice(json);
@@ -267,18 +269,17 @@ visitor!(BoolVisitor {
     }
 
     fn visit_i64<E: Error>(self, number: i64) -> Result<V::Value, E> {
-        self.0.visit_bool(number == 1)
+        if matches!(number, 0 | 1) { self.0.visit_bool(number == 1) } else { self.0.visit_i64(number) }
     }
 
     fn visit_u64<E: Error>(self, number: u64) -> Result<V::Value, E> {
-        self.0.visit_bool(number == 1)
+        if matches!(number, 0 | 1) { self.0.visit_bool(number == 1) } else { self.0.visit_u64(number) }
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<V::Value, E> {
-        match text.trim().to_ascii_lowercase().as_str() {
-            "true" | "1" => self.0.visit_bool(true),
-            "false" | "0" => self.0.visit_bool(false),
-            _ => self.0.visit_str(text),
+        match read_boolean(text.trim()) {
+            Some(value) => self.0.visit_bool(value),
+            None => self.0.visit_str(text),
         }
     }
 });

@@ -1,6 +1,6 @@
 //! The message properties that control how a broker stores a message, extracted in one pass.
 
-use super::{iter, key};
+use super::{iter, key, value};
 
 /// The "directives" of a sent message: those of its properties that a broker acts on. If a name occurs twice, the last
 /// value wins.
@@ -8,7 +8,7 @@ use super::{iter, key};
 pub struct Directives<'p> {
     /// `TRAN_MSG`: the message is the half message of a transaction.
     pub prepares_transaction: bool,
-    /// The `DELAY` level; 0 if the property is absent or not a number.
+    /// The `DELAY` level; 0 if the property is absent or invalid.
     pub delay_level: i32,
     /// Whether this is a timer message: `TIMER_DELIVER_MS`, `TIMER_DELAY_SEC` or `TIMER_DELAY_MS` is present.
     pub timed: bool,
@@ -54,6 +54,20 @@ impl<'p> Directives<'p> {
     /// Extracts the directives from a message's properties.
     #[must_use]
     pub fn parse(properties: &'p str) -> Directives<'p> {
+        Directives::from_pairs(iter(properties))
+    }
+
+    /// Like [`Directives::parse`], but returns `None` if [`value::check`] refuses a property.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn parse_if_valid(properties: &'p str) -> Option<Directives<'p>> {
+        let mut is_valid = true;
+        let pairs = iter(properties).inspect(|(name, text)| is_valid &= value::check(name, text).is_ok());
+        let directives = Directives::from_pairs(pairs);
+        is_valid.then_some(directives)
+    }
+
+    fn from_pairs(pairs: impl Iterator<Item = (&'p str, &'p str)>) -> Directives<'p> {
         let mut directives = Directives {
             prepares_transaction: false,
             delay_level: 0,
@@ -63,12 +77,14 @@ impl<'p> Directives<'p> {
             unique_key: None,
             has_broker_properties: false,
         };
-        for (name, value) in iter(properties) {
+        for (name, value) in pairs {
             match name {
                 key::UNIQ_KEY => directives.unique_key = Some(value),
                 key::WAIT_STORE_MSG_OK => directives.waits_for_store = is_true(value),
-                key::TRANSACTION_PREPARED => directives.prepares_transaction = is_true(value),
-                key::DELAY_TIME_LEVEL => directives.delay_level = value.parse().unwrap_or(0),
+                key::TRANSACTION_PREPARED => {
+                    directives.prepares_transaction = value::prepares_transaction(value) == Some(true)
+                }
+                key::DELAY_TIME_LEVEL => directives.delay_level = value::delay_level(value).unwrap_or(0),
                 key::TIMER_DELIVER_MS | key::TIMER_DELAY_SEC | key::TIMER_DELAY_MS => directives.timed = true,
                 key::SHARDING_KEY => directives.ordered = true,
                 // These two common properties are matched here to skip the list searches below.

@@ -9,7 +9,7 @@ use mqcontainer_protocol::sys_flag;
 use super::{TypeDetector, is_reserved};
 use crate::Error;
 use crate::api::{Code, Encoding, Message, MessageType, SystemProperties, Timestamp};
-use crate::error::require;
+use crate::error::{known_enum, require};
 
 /// A message that has passed all checks that need no broker.
 pub(crate) struct ValidatedMessage<'a> {
@@ -51,7 +51,7 @@ impl<'a> ValidatedMessage<'a> {
         let born_timestamp = system.born_timestamp.map_or(now, Timestamp::millis);
         let mut builder = build_properties(message, system, topic, born_timestamp);
         if let (Some(levels), Some(due)) = (&options.delay_levels, system.delivery_timestamp) {
-            let level = delay_level_for(levels, due.millis().since(now));
+            let level = delay_level_for(levels, due.millis().since(now))?;
             builder.add(key::DELAY_TIME_LEVEL, &level.to_string());
         }
         let (kind, properties) = (builder.type_detector.message_type(), builder.text);
@@ -93,10 +93,15 @@ pub(crate) fn check_lite_topic(name: &str, options: &Options) -> Result<(), Erro
     Ok(())
 }
 
-/// Returns the shortest delay level that is longer than `delay_millis`, or the longest level if there is none.
-fn delay_level_for(levels: &DelayLevels, delay_millis: i64) -> usize {
-    let levels = levels.0.iter().map(|time| millis(*time)).zip(1..);
-    levels.clone().filter(|(time, _)| *time > delay_millis).min().or(levels.max()).map_or(0, |(_, level)| level)
+/// Returns the shortest delay level that does not deliver a message before `delay_millis` have passed.
+fn delay_level_for(levels: &DelayLevels, delay_millis: i64) -> Result<usize, Error> {
+    let long_enough = levels.0.iter().map(|time| millis(*time)).zip(1..).filter(|(time, _)| *time >= delay_millis);
+    let reason = || {
+        format!(
+            "the delay of {delay_millis} ms is above the longest level of messageDelayLevel, and useDelayLevel is on"
+        )
+    };
+    long_enough.min().map(|(_, level)| level).ok_or_else(|| Error::Refused(Code::IllegalDeliveryTime, reason()))
 }
 
 const BLANK_ERROR: &str = "cannot be the char sequence of whitespace";
@@ -165,6 +170,13 @@ fn check_tag_keys_and_user_properties(
 }
 
 fn check_system_properties(system: &SystemProperties, options: &Options, now: Millis) -> Result<(), Error> {
+    known_enum::<Encoding>("the body encoding", system.body_encoding, Code::BadRequest)?;
+    let kind: MessageType = known_enum("the message type", system.message_type, Code::BadRequest)?;
+    require!(
+        kind != MessageType::Delay || system.delivery_timestamp.is_some(),
+        IllegalDeliveryTime,
+        "a message of type DELAY needs a delivery timestamp"
+    );
     let (group, limit) = (system.message_group(), options.message_group_bytes);
     require!(!is_only_whitespace(group), IllegalMessageGroup, "message group {BLANK_ERROR}; it is {group:?}");
     require!(
@@ -188,6 +200,7 @@ fn check_system_properties(system: &SystemProperties, options: &Options, now: Mi
         system.orphaned_transaction_recovery_duration.map_or(0, |time| time.seconds),
         millis(options.recovery_max) / 1_000,
     );
+    require!(wait >= 0, BadRequest, "the transaction recovery time cannot be negative; it is {wait} s");
     require!(
         limit == 0 || wait <= limit,
         BadRequest,

@@ -13,7 +13,7 @@ mod outbound;
 pub(super) use inbound::{ValidatedMessage, check_lite_topic};
 pub(super) use outbound::{message_id, to_grpc_message};
 
-use mqcontainer_protocol::properties::key;
+use mqcontainer_protocol::properties::{key, value};
 
 use super::api::MessageType;
 
@@ -57,7 +57,9 @@ impl TypeDetector {
 /// Returns the precedence and the message type that a property implies, if any. The lowest number wins.
 fn type_with_precedence(name: &str, value: &str) -> Option<(u8, MessageType)> {
     match name {
-        key::TRANSACTION_PREPARED if value.eq_ignore_ascii_case("true") => Some((0, MessageType::Transaction)),
+        key::TRANSACTION_PREPARED if value::prepares_transaction(value) == Some(true) => {
+            Some((0, MessageType::Transaction))
+        }
         key::DELAY_TIME_LEVEL | key::TIMER_DELIVER_MS | key::TIMER_DELAY_SEC | key::TIMER_DELAY_MS => {
             Some((1, MessageType::Delay))
         }

@@ -86,8 +86,10 @@ fn apply_system_property(system: &mut SystemProperties, name: &str, value: &str)
         key::SHARDING_KEY => system.message_group = Some(text()),
         key::LITE_TOPIC => system.lite_topic = Some(text()),
         key::TRACE_CONTEXT => system.trace_context = Some(text()),
-        key::PRIORITY => system.priority = value.parse().ok(),
-        key::TIMER_DELIVER_MS => system.delivery_timestamp = value.parse().ok().map(|time| Millis(time).into()),
+        key::PRIORITY => system.priority = properties::value::priority(value),
+        key::TIMER_DELIVER_MS => {
+            system.delivery_timestamp = properties::value::time(value).map(|time| Millis(time).into())
+        }
         key::DLQ_ORIGIN_TOPIC => system.dead_letter_queue.get_or_insert_with(DeadLetterQueue::default).topic = text(),
         key::DLQ_ORIGIN_MESSAGE_ID => {
             system.dead_letter_queue.get_or_insert_with(DeadLetterQueue::default).message_id = text()

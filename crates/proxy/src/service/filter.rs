@@ -11,7 +11,7 @@ use mqcontainer_protocol::{filter, sql92};
 
 use crate::Error;
 use crate::api::{Code, FilterExpression, FilterType};
-use crate::error::require;
+use crate::error::{known_enum, require};
 
 /// A gRPC call yields to other tasks after it has parsed a filter expression longer than this.
 const SHORT_EXPRESSION_BYTES: usize = 1024;
@@ -29,7 +29,8 @@ pub(super) fn to_subscription(
     filter: Option<&FilterExpression>,
     now: Millis,
 ) -> Result<SubscriptionData, Error> {
-    let (kind, text) = filter.map_or((FilterType::Tag, ""), |filter| (filter.r#type(), &filter.expression));
+    let (kind, text) = filter.map_or((i32::from(FilterType::Tag), ""), |filter| (filter.r#type, &filter.expression));
+    let kind: FilterType = known_enum("the filter type", kind, Code::IllegalFilterExpression)?;
     require!(
         text.len() <= sql92::LENGTH_MAX,
         IllegalFilterExpression,

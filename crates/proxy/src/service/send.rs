@@ -14,7 +14,7 @@ use mqcontainer_protocol::{message_id, sys_flag, topic_name};
 use super::{no_queue_error_with_java_prefix, overall_status, required_topic, with_code_prefix};
 use crate::api::{self, Code, MessageType, SendResultEntry, TransactionResolution, TransactionSource};
 use crate::brokers::command;
-use crate::error::{PROXY_EXCEPTION_PREFIX, require};
+use crate::error::{PROXY_EXCEPTION_PREFIX, known_enum, require};
 use crate::grpc::Caller;
 use crate::message::ValidatedMessage;
 use crate::routes::{CACHE_MAX_AGE, Route};
@@ -181,7 +181,7 @@ pub(crate) async fn end_transaction(
 ) -> Result<api::EndTransactionResponse, Error> {
     let (shared, topic) = (caller.shared(), required_topic(&request.topic)?);
     let id = TransactionId::parse(&request.transaction_id)?;
-    let commit_or_rollback = match request.resolution() {
+    let commit_or_rollback = match known_enum("the resolution", request.resolution, Code::BadRequest)? {
         TransactionResolution::Commit => sys_flag::TRANSACTION_COMMIT,
         TransactionResolution::Rollback => sys_flag::TRANSACTION_ROLLBACK,
         // An unknown outcome is not forwarded. The broker checks back again in any case, and a Java broker would send

@@ -60,6 +60,14 @@ async fn invalid_messages_are_rejected_and_not_stored() {
             Code::BadRequest,
             with_system(|system| system.orphaned_transaction_recovery_duration.get_or_insert_default().seconds = 3_601),
         ),
+        (
+            Code::BadRequest,
+            with_system(|system| system.orphaned_transaction_recovery_duration.get_or_insert_default().seconds = -1),
+        ),
+        (Code::BadRequest, with_properties([("CHECK_IMMUNITY_TIME_IN_SECONDS".into(), "1m".into())])),
+        (Code::BadRequest, with_system(|system| system.message_type = 99)),
+        (Code::BadRequest, with_system(|system| system.body_encoding = 99)),
+        (Code::IllegalDeliveryTime, with_system(|system| system.set_message_type(MessageType::Delay))),
         (Code::BadRequest, with_system(|system| system.trace_context = Some("a\u{2}".into()))),
         (Code::MessagePropertyConflictWithType, with_system(|system| system.message_group = Some("g".into()))),
         (
@@ -104,6 +112,14 @@ async fn invalid_receive_requests_are_rejected() {
         (Code::Forbidden, for_topic("write-only")),
         (Code::IllegalFilterExpression, filtered_poll(FilterType::Tag, "||")),
         (Code::IllegalFilterExpression, filtered_poll(FilterType::Sql, "a >")),
+        (Code::IllegalFilterExpression, filtered_poll(FilterType::Sql, "a LIKE 'x'")),
+        (
+            Code::IllegalFilterExpression,
+            ReceiveMessageRequest {
+                filter_expression: Some(FilterExpression { r#type: 99, expression: "a".into() }),
+                ..push_poll()
+            },
+        ),
         (Code::IllegalInvisibleTime, simple_poll(9_999)),
         (Code::IllegalInvisibleTime, simple_poll(12 * HOUR + 1)),
         (Code::BadRequest, ReceiveMessageRequest { batch_size: 0, ..push_poll() }),
@@ -188,13 +204,11 @@ async fn a_malformed_request_fails_only_its_own_call() {
 }
 
 #[apply(simulated_test!)]
-async fn unknown_fields_and_enum_values_are_ignored() {
+async fn unknown_fields_are_ignored() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let client = cluster.client("c").await;
-    let with_unknown_enum_values = message_with("m", |system| (system.message_type, system.body_encoding) = (99, 99));
-    let mut frame = mqcontainer::proxy::grpc::frames::encode_frame(&SendMessageRequest {
-        messages: vec![with_unknown_enum_values],
-    });
+    let mut frame =
+        mqcontainer::proxy::grpc::frames::encode_frame(&SendMessageRequest { messages: vec![message("m")] });
     // Append the unknown field 15 with the value 1, and adjust the frame's length.
     frame.extend([15 << 3, 1]);
     frame[4] += 2;

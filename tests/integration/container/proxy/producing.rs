@@ -78,9 +78,12 @@ async fn a_broker_without_timers_delays_by_levels() {
             .await;
     cluster.create_topic(TOPIC, "DELAY", 1, READ_WRITE).await;
     let (client, sent_at) = (cluster.client("c").await, now());
-    for (body, delay) in [("beyond", 3 * HOUR), ("later", HOUR / 2), ("soon", 100)] {
-        client.send(message_with(body, |system| system.delivery_timestamp = Some(sent_at.plus(delay).into()))).await;
-    }
+    let delayed =
+        |body, delay: i64| message_with(body, |system| system.delivery_timestamp = Some(sent_at.plus(delay).into()));
+    let beyond = SendMessageRequest { messages: vec![delayed("beyond", 3 * HOUR)] };
+    assert_eq!(client.call_for_code("SendMessage", &beyond).await, Code::IllegalDeliveryTime);
+    client.send(delayed("later", HOUR / 2)).await;
+    client.send(delayed("soon", 100)).await;
     assert_eq!(client.next_message(&push_poll()).await.body, "soon");
     assert!(now() >= sent_at.plus(1_000));
 }

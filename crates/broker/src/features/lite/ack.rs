@@ -23,7 +23,7 @@ use mqcontainer_store::{LMQ_QUEUE_ID, ReadError, ReadMode, View};
 use super::attributes::{self, LiteGroup};
 use super::{Lite, LiteContext, LiteEffect, ReadOutcome};
 use crate::basics::error::Error;
-use crate::basics::request::{RequestId, ok};
+use crate::basics::request::{RequestId, checked_invisible_time, ok};
 use crate::basics::scan::Scan;
 use crate::tables::offsets::TopicGroup;
 
@@ -181,6 +181,7 @@ impl Lite {
         command: &Command,
     ) -> Result<Command, Error> {
         let header = ChangeInvisibleRequest::decode(&command.ext)?;
+        let invisible_time = checked_invisible_time(header.invisible_time)?;
         let group = LiteGroup::find_bound_to(context.metadata, header.consumer_group, header.topic)?;
         let Delivery { pair, offset, pop_time } =
             Delivery::new(context, &group, (header.topic, header.lite_topic), (header.offset, header.extra_info))?;
@@ -196,7 +197,7 @@ impl Lite {
         }
         let now = context.broker.time;
         let (visible_at, new_pop_time) =
-            (now.steady.plus(header.invisible_time), self.leases.clock.next_after(newest_pop_time, now.wall));
+            (now.steady.plus(invisible_time), self.leases.clock.next_after(newest_pop_time, now.wall));
         self.change_lease(context, &pair, None, |lease| {
             let Some(message) = lease.unacked.iter_mut().find(|message| message.offset == offset) else { return };
             (message.visible_at, message.last_pop_time) = (visible_at, new_pop_time);
@@ -206,12 +207,8 @@ impl Lite {
             }
         });
         let mut response = ok();
-        ChangeInvisibleResponse {
-            pop_time: new_pop_time,
-            invisible_time: header.invisible_time,
-            revive_qid: ORDERED_REVIVE_QUEUE,
-        }
-        .encode(&mut response.ext);
+        ChangeInvisibleResponse { pop_time: new_pop_time, invisible_time, revive_qid: ORDERED_REVIVE_QUEUE }
+            .encode(&mut response.ext);
         Ok(response)
     }
 }

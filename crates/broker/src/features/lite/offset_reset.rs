@@ -20,10 +20,23 @@ use crate::tables::offsets::reset_lookup::ResetLookup;
 use crate::tables::offsets::{TOPIC_GROUPS_MAX, TopicGroup};
 
 /// In an offset option of kind [`OffsetKind::Policy`], the value `FROM_FIRST` selects the queue's min offset and
-/// `FROM_END` its max offset. Any other value keeps the group's current offset.
+/// `FROM_END` its max offset. `FROM_CURRENT` keeps the group's offset.
+const FROM_CURRENT: i64 = 0;
 const FROM_FIRST: i64 = 1;
 const FROM_END: i64 = 2;
 pub(super) const RESET_TO_FIRST: OffsetOption = OffsetOption { kind: OffsetKind::Policy, value: FROM_FIRST };
+
+/// Checks that the value of an offset option is one that its kind can have.
+pub(super) fn check_offset_option(OffsetOption { kind, value }: OffsetOption) -> Result<(), Error> {
+    let expected = match kind {
+        OffsetKind::Policy if !matches!(value, FROM_CURRENT | FROM_FIRST | FROM_END) => {
+            "0 (the group's offset), 1 (the oldest message) or 2 (the end)"
+        }
+        _ if value < 0 => "0 or more",
+        _ => return Ok(()),
+    };
+    Err(Error::InvalidParameter { reason: format!("the value of offsetOption is {value}, expected {expected}") })
+}
 
 /// An offset that was looked up by timestamp. It is invalid if the queue has been recreated since, which changes the
 /// queue's incarnation number.

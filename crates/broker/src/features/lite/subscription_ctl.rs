@@ -104,6 +104,7 @@ impl Lite {
         if !(1..=CLIENT_ID_BYTES_MAX).contains(&change.client_id.len()) {
             return Err(Error::InvalidParameter { reason: format!("clientId has 1 to {CLIENT_ID_BYTES_MAX} bytes") });
         }
+        change.offset_option.map_or(Ok(()), offset_reset::check_offset_option)?;
         let consumer = LiteConsumer { group: change.group.as_str().into(), client: change.client_id.as_str().into() };
         if change.action == LiteAction::CompleteRemove {
             self.subscriptions.remove_all(&consumer);

@@ -25,7 +25,7 @@ use super::read_plan::is_over_in_flight_limit;
 use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::service::PopService;
 use crate::basics::error::Error;
-use crate::basics::request::ok;
+use crate::basics::request::{checked_invisible_time, ok};
 use crate::tables::offsets::TopicGroup;
 
 /// Maximum number of checkpoints that one batch ack may name.
@@ -119,7 +119,8 @@ impl PopService {
 
     pub(crate) fn change_invisible_time(&mut self, command: &Command, cx: &Context<'_>) -> Result<Command, Error> {
         let header = ChangeInvisibleRequest::decode(&command.ext)?;
-        let (offset, now) = (header.offset, cx.broker.time);
+        let (offset, invisible_time, now) =
+            (header.offset, checked_invisible_time(header.invisible_time)?, cx.broker.time);
         let handle_key =
             key_from_handle(header.extra_info, group_queue(header.topic, header.consumer_group, header.queue_id, cx))?;
         let lease_ended_error = || Error::MessageNotInFlight {
@@ -157,7 +158,7 @@ impl PopService {
                 (handle_key.clone(), Lease { offset, delivered_at: handle_key.pop_time, ..Lease::default() }, None)
             }
         };
-        let (pop_time, invisible_time) = (now.wall.max(previous_key.pop_time.plus(1)), header.invisible_time.max(0));
+        let pop_time = now.wall.max(previous_key.pop_time.plus(1));
         let key = CheckpointKey {
             start: offset,
             pop_time,

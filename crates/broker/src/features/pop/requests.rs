@@ -27,7 +27,7 @@ use super::service::PopService;
 use super::{Context, PopEffect};
 use crate::basics::context::BrokerContext;
 use crate::basics::error::Error;
-use crate::basics::request::{Client, RequestId, ok};
+use crate::basics::request::{Client, RequestId, checked_invisible_time, ok};
 use crate::tables::filter::selector::{Expression, Selector};
 use crate::tables::offsets::TopicGroup;
 use crate::tables::rate;
@@ -112,7 +112,7 @@ impl PopService {
             kind,
             queue,
             messages_max: usize::try_from(header.max_msg_nums).unwrap_or(0).max(1),
-            invisible_time: header.invisible_time.max(0),
+            invisible_time: header.invisible_time,
             is_ordered: header.order,
             is_single_queue: SingleQueue::decode(&command.ext)?.single_queue,
             from_oldest: header.init_mode == init_mode::MIN,
@@ -218,7 +218,11 @@ fn decode_as_pop(command: &Command) -> Result<(PollKind, PopRequest<'_>), Error>
         _ => {
             let header = PopRequest::decode(&command.ext)?;
             let invisible_time = LeaseTime::decode(&command.ext)?.lease_time.unwrap_or(header.invisible_time);
-            (PollKind::Pop, PopRequest { invisible_time, ..header })
+            if !matches!(header.init_mode, init_mode::MIN | init_mode::MAX) {
+                let reason = format!("initMode is {}, expected 0 (oldest message) or 1 (newest)", header.init_mode);
+                return Err(Error::InvalidParameter { reason });
+            }
+            (PollKind::Pop, PopRequest { invisible_time: checked_invisible_time(invisible_time)?, ..header })
         }
     })
 }

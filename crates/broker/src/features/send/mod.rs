@@ -9,9 +9,11 @@
 //! - The fast path and the general path give the same result.
 //! - A message in a batch is stored as it would be alone. However, a batch is rejected if it is sent to a retry topic
 //!   or if one of its messages begins a transaction.
+//! - A value that changes delivery is understood or refused (`directives.rs`).
 //! - A later copy of an accepted message, such as a retry or a dead letter, is never rejected for its size
 //!   (`property_limit.rs`).
 
+pub(crate) mod directives;
 pub(crate) mod fast_path;
 pub(crate) mod light_queues;
 pub(crate) mod property_limit;

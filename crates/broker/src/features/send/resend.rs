@@ -7,7 +7,7 @@
 
 use mqcontainer_protocol::headers::send::SendRequest;
 use mqcontainer_protocol::ids::Millis;
-use mqcontainer_protocol::properties::{self, Directives, key};
+use mqcontainer_protocol::properties::{self, Directives, key, value};
 use mqcontainer_protocol::topic_name;
 
 use crate::basics::context::BrokerContext;
@@ -16,7 +16,7 @@ use crate::basics::context::BrokerContext;
 /// master does not remove their delay properties, although the delay has elapsed.
 const ACTING_MASTER_GROUP_PREFIX: &str = "InnerProducerGroup_";
 
-const TIMER_PROPERTIES: [&str; 3] = [key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS, key::TIMER_DELIVER_MS];
+pub(super) const TIMER_PROPERTIES: [&str; 3] = [key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS, key::TIMER_DELIVER_MS];
 
 /// Returns the properties with the stale ones removed. Returns `None` for a send to a retry, dead letter or system
 /// topic, because such a send continues an existing delivery and keeps its properties.
@@ -48,12 +48,11 @@ pub(crate) fn without_stale_properties(
 /// has only one delay property, that property is kept, because the producer may have just set it.
 fn stale_delays(context: &BrokerContext, header: &SendRequest<'_>, client_properties: &str) -> &'static [&'static str] {
     let has = |name| properties::get(client_properties, name).is_some();
-    let numeric_property = |name| properties::get(client_properties, name)?.parse::<i64>().ok();
-    let is_time_in_future =
-        numeric_property(key::TIMER_DELIVER_MS).is_some_and(|time| Millis(time) > context.time.wall);
+    let time_property = |name| value::time(properties::get(client_properties, name)?);
+    let is_time_in_future = time_property(key::TIMER_DELIVER_MS).is_some_and(|time| Millis(time) > context.time.wall);
     // `TIMER_OUT_MS` is present if the message has already waited as a timer, and holds the time of its timer wheel
     // slot.
-    let Some(slot_time) = numeric_property(key::TIMER_OUT_MS) else {
+    let Some(slot_time) = time_property(key::TIMER_OUT_MS) else {
         // The message has never been a timer. If it has `REAL_TOPIC`, a broker has already applied its delay level.
         // That old level must be removed if the producer has set a new time, because a level takes precedence.
         let has_new_time = is_time_in_future || has(key::TIMER_DELAY_SEC) || has(key::TIMER_DELAY_MS);
@@ -64,8 +63,8 @@ fn stale_delays(context: &BrokerContext, header: &SendRequest<'_>, client_proper
     // precision: once for rounding the delivery time to its slot, and once for the gap between the message's arrival
     // and its recorded enqueue time.
     let matches_slot = |seconds: i64| {
-        let time = numeric_property(key::TIMER_ENQUEUE_MS)
-            .map(|enqueued| Millis(enqueued).plus(seconds.saturating_mul(1_000)));
+        let time =
+            time_property(key::TIMER_ENQUEUE_MS).map(|enqueued| Millis(enqueued).plus(seconds.saturating_mul(1_000)));
         time.is_some_and(|time| {
             time.since(Millis(slot_time)).saturating_abs() <= 2 * context.config.timers.precision_millis
         })
@@ -73,10 +72,10 @@ fn stale_delays(context: &BrokerContext, header: &SendRequest<'_>, client_proper
     if is_time_in_future && !is_from_acting_master {
         // The producer has set a new delivery time.
         &[key::DELAY_TIME_LEVEL, key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS]
-    } else if is_from_acting_master || numeric_property(key::DELAY_TIME_LEVEL).is_some_and(|level| level > 0) {
+    } else if is_from_acting_master || Directives::parse(client_properties).delay_level > 0 {
         // The message is due now, or the producer has set a new delay level.
         &TIMER_PROPERTIES
-    } else if has(key::TIMER_DELAY_MS) && numeric_property(key::TIMER_DELAY_SEC).is_some_and(matches_slot) {
+    } else if has(key::TIMER_DELAY_MS) && time_property(key::TIMER_DELAY_SEC).is_some_and(matches_slot) {
         // The delay in seconds is the old one, so the delay in milliseconds is new.
         &[key::TIMER_DELAY_SEC]
     } else {

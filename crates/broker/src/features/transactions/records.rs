@@ -11,7 +11,7 @@ use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::transaction::CheckTransactionState;
 use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer_protocol::properties::{self, key};
+use mqcontainer_protocol::properties::{self, key, value};
 use mqcontainer_protocol::record::{self, NewRecord, RecordView};
 use mqcontainer_protocol::short_text::ShortText;
 use mqcontainer_protocol::{message_id, sys_flag, topic_name};
@@ -94,7 +94,7 @@ impl<'m> TransactionProperties<'m> {
 
     /// Returns the check immunity time, if set: how long after its born time the message must not be checked.
     pub(super) fn immunity_millis(&self) -> Option<i64> {
-        let seconds: i64 = self.immunity_seconds.parse().ok()?;
+        let seconds = value::immunity_seconds(self.immunity_seconds)?;
         (seconds >= 0).then(|| seconds.saturating_mul(1_000))
     }
 }

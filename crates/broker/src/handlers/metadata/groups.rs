@@ -19,7 +19,7 @@ use mqcontainer_protocol::headers::group_admin::{
 };
 use mqcontainer_protocol::headers::slave::WITH_RECORDS_FIELD;
 use mqcontainer_protocol::ids::QueueId;
-use mqcontainer_protocol::metadata_rules::{apply_group_attribute_changes, check_group};
+use mqcontainer_protocol::metadata_rules::check_group_update;
 use mqcontainer_protocol::{lite, topic_name};
 
 use super::topics::{check_names_to_delete, requested_page};
@@ -65,9 +65,8 @@ fn put_groups(
     mut groups: Vec<SubscriptionGroupConfig>,
 ) -> Result<GatedResponse, Error> {
     for group in &mut groups {
-        check_group(group)?;
-        let current = metadata.groups.get(&group.group_name).map(|(_, existing)| &existing.attributes);
-        group.attributes = apply_group_attribute_changes(current, &group.attributes)?;
+        let current = metadata.groups.get(&group.group_name).map(|(_, existing)| &**existing);
+        group.attributes = check_group_update(current, group)?;
         if is_system(&group.group_name) && DeliveryLimit::of(&group.attributes).is_set() {
             let reason = format!("{} is a system group, which cannot be slowed or paused", group.group_name);
             return Err(Error::InvalidParameter { reason });

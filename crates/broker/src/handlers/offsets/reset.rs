@@ -102,6 +102,9 @@ impl OffsetResets<'_> {
                 };
                 Ok(self.apply_offset_reset(now, &lookup, target, &[(queue, offset)], actions).into())
             }
+            (None, Some(offset)) => Err(Error::InvalidParameter {
+                reason: format!("the offset {offset} needs a queueId; to reset all queues, give only a timestamp"),
+            }),
             _ if lookup.queues.is_empty() => Err(Error::Failed { reason: "No queues to reset.".to_owned() }),
             _ => Ok(self.look_up_offsets(lookup, actions)),
         }

@@ -111,7 +111,7 @@ impl SendBack {
     /// Returns the delay level that the client requested or, if it left the choice to the broker, one that rises with
     /// each attempt.
     fn delay_level_for(&self, reconsume_times: i32) -> i32 {
-        if self.delay_level == 0 { FIRST_RETRY_LEVEL.saturating_add(reconsume_times) } else { self.delay_level }
+        if self.delay_level == 0 { FIRST_RETRY_LEVEL.saturating_add(reconsume_times.max(0)) } else { self.delay_level }
     }
 }
 
@@ -148,6 +148,9 @@ impl SendBackHandler<'_> {
         if settings.retry_queue_nums <= 0 && header.delay_level >= 0 {
             return Ok(None);
         }
+        // In the clients' settings, -1 stands for the default, and Java's pull consumer sends it unchanged. A refusal
+        // would lose the message, because Go's consumer takes every response for success.
+        let requested_limit = header.max_reconsume_times.filter(|limit| *limit >= 0);
         let send_back = SendBack {
             request_id,
             physical_offset: header.offset,
@@ -157,7 +160,7 @@ impl SendBackHandler<'_> {
             retry_queue: self.queue_picker.pick(settings.retry_queue_nums),
             unit_mode: header.unit_mode,
             delay_level: header.delay_level,
-            max_reconsume_times: reconsume_times_max(command, header.max_reconsume_times, &settings),
+            max_reconsume_times: reconsume_times_max(command, requested_limit, &settings),
         };
         Ok(Some(Action::Scan(Arc::new(send_back))))
     }

@@ -1,5 +1,5 @@
-//! Special handling of individual messages in a batch: delayed messages, messages for a lite topic or light message
-//! queues, and messages that a consumer received and sends again.
+//! Special handling of individual messages in a batch: those with a delay or a priority, messages for a lite topic or
+//! light message queues, and messages that a consumer received and sends again.
 //!
 //! `Directives` are the message properties that affect how the broker handles a message.
 
@@ -16,6 +16,7 @@ use crate::basics::error::Error;
 use crate::features::lite::attributes::set_lite_queue_property;
 use crate::features::scheduled::ScheduledMessages;
 use crate::features::scheduled::timer::enqueue;
+use crate::features::send::directives::checked_directives;
 use crate::features::send::{light_queues, resend};
 use crate::handlers::scheduled::delay::apply_delay_level;
 use crate::handlers::transactions::begins_transaction;
@@ -25,9 +26,10 @@ use crate::tables::metrics::stats::{MessageKind, Stats};
 pub(super) fn can_store_unchanged(properties: &[u8]) -> bool {
     // `from_utf8` checks valid text several times as fast as the lossy conversion.
     let text = str::from_utf8(properties).map_or_else(|_| String::from_utf8_lossy(properties), Cow::Borrowed);
-    let directives = Directives::parse(&text);
-    let targets_lmqs = text.contains(key::LITE_TOPIC) || text.contains(key::INNER_MULTI_DISPATCH);
-    !(is_delayed_or_transactional(&directives) || directives.has_broker_properties || targets_lmqs)
+    let Some(directives) = Directives::parse_if_valid(&text) else { return false };
+    let selects_queues =
+        text.contains(key::LITE_TOPIC) || text.contains(key::INNER_MULTI_DISPATCH) || text.contains(key::PRIORITY);
+    !(is_delayed_or_transactional(&directives) || directives.has_broker_properties || selects_queues)
 }
 
 /// Returns whether delivery is deferred by a transaction, a timer or a delay level.
@@ -40,8 +42,8 @@ pub(crate) fn is_delayed_or_transactional(directives: &Directives<'_>) -> bool {
 /// topic, and a message for a lite topic is marked for dispatch to that topic's queue.
 ///
 /// # Errors
-/// Fails if the message's delay, lite topic or light message queues are invalid, or if it begins a transaction, because
-/// a batch response cannot carry a transaction id.
+/// Fails if a property that changes delivery is invalid, or if the message begins a transaction, because a batch
+/// response cannot carry a transaction id.
 pub(crate) fn prepare_for_store(
     schedule: &ScheduledMessages,
     context: &BrokerContext,
@@ -53,6 +55,7 @@ pub(crate) fn prepare_for_store(
         return Ok(());
     }
     let client_properties = String::from_utf8_lossy(&message.properties);
+    checked_directives(context, header, &client_properties)?;
     let mut properties = resend::without_stale_properties(context, header, &client_properties)
         .unwrap_or_else(|| client_properties.into_owned());
     let directives = Directives::parse(&properties);
@@ -60,6 +63,9 @@ pub(crate) fn prepare_for_store(
         return Err(Error::MessageIllegal { reason: "a batch cannot contain a transactional message".to_owned() });
     }
     let delay_level = directives.delay_level;
+    let kind = super::message_kind(&directives, delay_level);
+    message.queue =
+        super::queue_for_priority(kind, header.topic, topic_config, &mut properties).unwrap_or(message.queue);
     set_lite_queue_property(topic_config, header.producer_group, &mut properties)?;
     light_queues::check_dispatch_list(context, header.topic, &properties)?;
     apply_delay_level(schedule, delay_level, &mut message.topic, &mut message.queue, &mut properties);

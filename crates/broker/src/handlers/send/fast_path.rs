@@ -31,6 +31,7 @@ use crate::basics::context::BrokerContext;
 use crate::basics::request::RequestId;
 use crate::features::ha::HaState;
 use crate::features::responses::PendingResponses;
+use crate::features::send::directives::check_header;
 use crate::features::send::fast_path::{AcceptedSend, FastPathSend};
 use crate::features::send::result::{AppendResponseFields, SendResponseDraft};
 use crate::features::send::unique_ids::UniqueKeyGenerator;
@@ -53,12 +54,13 @@ impl FastPathSend {
         // the general path are not decoded twice.
         let client_properties = command.ext.get(properties_field).unwrap_or_default();
         // `Directives` are the properties that affect how the broker handles a message, such as its delay level.
-        let directives = Some(Directives::parse(client_properties))
+        let directives = Directives::parse_if_valid(client_properties)
             .filter(|directives| needs_no_special_handling(directives, client_properties))?;
         let header = SendRequest::decode(&command.ext).ok()?;
         if header.properties.unwrap_or_default() != client_properties
             || header.queue_id.0 < 0
             || !is_ordinary_topic(header.topic)
+            || check_header(&header, &directives).is_err()
         {
             return None;
         }

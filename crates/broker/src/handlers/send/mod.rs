@@ -22,7 +22,7 @@ use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::send::SendRequest;
 use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId};
 use mqcontainer_protocol::pop::Source;
-use mqcontainer_protocol::properties::{self, Directives, key};
+use mqcontainer_protocol::properties::{self, Directives, key, value};
 use mqcontainer_protocol::short_text::ShortText;
 use mqcontainer_protocol::sys_flag::{self, perm};
 use mqcontainer_protocol::topic_name;
@@ -38,6 +38,7 @@ use crate::features::lite::attributes::set_lite_queue_property;
 use crate::features::retry::send_back::warn_dead_letter_failed;
 use crate::features::scheduled::ScheduledMessages;
 use crate::features::scheduled::timer::enqueue;
+use crate::features::send::directives::checked_directives;
 use crate::features::send::resend::without_stale_properties;
 use crate::features::send::result::{AppendResponseFields, SendResponseDraft};
 use crate::features::send::unique_ids::UniqueKeyGenerator;
@@ -118,7 +119,7 @@ impl SendHandler<'_> {
         config: &TopicConfig,
     ) -> Result<RoutedMessage, Error> {
         let client_properties = header.properties.unwrap_or_default();
-        let directives = Directives::parse(client_properties);
+        let directives = checked_directives(self.context, header, client_properties)?;
         // Properties that only a broker sets show that the client is resending a message that was stored before.
         let was_stored_before = directives.has_broker_properties;
         let cleaned_properties =
@@ -266,10 +267,11 @@ impl SendHandler<'_> {
             batch::prepare_for_store(self.schedule, self.context, header, config, &mut message)?;
             messages.push(message);
         }
-        if messages.is_empty() {
-            return Err(Error::MessageIllegal { reason: "the batch is empty".to_owned() });
-        }
-        let batch_directives = Directives::parse(header.properties.unwrap_or_default());
+        let first =
+            messages.first().ok_or_else(|| Error::MessageIllegal { reason: "the batch is empty".to_owned() })?;
+        // The response has the offset of the first message, whose priority may have chosen another queue.
+        let reported_queue = if first.topic == topic { first.queue } else { queue };
+        let batch_directives = checked_directives(self.context, header, header.properties.unwrap_or_default())?;
         if batch::is_delayed_or_transactional(&batch_directives) {
             let reason = "a batch as a whole cannot be delayed or be a transaction; set the delay on its messages";
             return Err(Error::MessageIllegal { reason: reason.to_owned() });
@@ -279,7 +281,7 @@ impl SendHandler<'_> {
             true => Vec::new(),
             false => messages.iter().map(|message| Arc::clone(&message.topic)).collect(),
         };
-        let response_draft = SendResponseDraft::new(queue, None);
+        let response_draft = SendResponseDraft::new(reported_queue, None);
         let (kind, topic_revision) = (MessageKind::Normal, self.metadata.topics.revision_of(&topic));
         let pending = PendingSend {
             request_id,
@@ -518,7 +520,7 @@ fn queue_for_priority(
     config: &TopicConfig,
     properties: &mut String,
 ) -> Option<QueueId> {
-    let priority: i32 = properties::get(properties, key::PRIORITY)?.parse().ok().filter(|priority| *priority >= 0)?;
+    let priority = value::priority(properties::get(properties, key::PRIORITY)?)?;
     if kind != MessageKind::Normal {
         properties::remove(properties, key::PRIORITY);
         return None;

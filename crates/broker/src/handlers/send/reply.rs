@@ -25,7 +25,7 @@ use mqcontainer_protocol::headers::send::{
 };
 use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer_protocol::message_id;
-use mqcontainer_protocol::properties::{self, Directives, key};
+use mqcontainer_protocol::properties::{self, key};
 use mqcontainer_remoting::ConnectionId;
 use mqcontainer_store::{Append, Appended, NewMessage};
 use smallvec::smallvec;
@@ -38,6 +38,7 @@ use crate::basics::request::{Client, RequestId, ok};
 use crate::features::ha::HaState;
 use crate::features::responses::{GatedReply, GatedResponse, ResponseGate};
 use crate::features::scheduled::timer::enqueue;
+use crate::features::send::directives::checked_directives;
 use crate::features::send::light_queues;
 use crate::features::send::reply::{PendingReply, PushFailure, Requester};
 use crate::handlers::scheduled::delay::apply_delay_level;
@@ -61,7 +62,7 @@ impl SendHandler<'_> {
         let header = SendRequest::decode(&command.ext)?;
         let (mut topic, config) = check_send_and_resolve_topic(self.metadata, self.context, now, &header, client)?;
         let client_properties = header.properties.unwrap_or_default();
-        let directives = Directives::parse(client_properties);
+        let directives = checked_directives(self.context, &header, client_properties)?;
         if directives.prepares_transaction {
             return Err(Error::TransactionRejected { broker: self.context.config.addresses.client.to_string() });
         }

@@ -177,6 +177,9 @@ fn groups_are_validated_queried_and_deleted() {
     assert_eq!(put(&mut broker, r#"{"groupName":"g","retryMaxTimes":3}"#).code, 0);
     assert_eq!(put(&mut broker, r#"{"groupName":"a b"}"#).code, 29);
     assert_eq!(put(&mut broker, r#"{"groupName":"h","retryQueueNums":-1}"#).code, 29);
+    assert_eq!(put(&mut broker, r#"{"groupName":"h","retryMaxTimes":-1}"#).code, 29);
+    assert_eq!(put(&mut broker, r#"{"groupName":"h","groupRetryPolicy":{"type":"LINEAR"}}"#).code, 1);
+    assert_eq!(put(&mut broker, r#"{"groupName":"h","consumeEnable":2}"#).code, 1);
     assert_eq!(put(&mut broker, r#"{"groupName":"h","attributes":{"+a":"b"}}"#).code, 1);
     let list = r#"{"groupConfigList":[{"groupName":"i"},{"groupName":""}]}"#;
     assert_eq!(broker.call(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST, &[], list).code, 29);
@@ -200,6 +203,15 @@ fn groups_are_validated_queried_and_deleted() {
     );
     check(&mut broker, DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g"), ("cleanOffset", "true")], (0, ""));
     assert!(successful_body(&mut broker, QUERY_TOPICS_BY_CONSUMER, &[("group", "g")]).ends_with(r#""topicList":[]}"#));
+}
+
+#[test]
+fn a_reset_to_an_offset_without_a_queue_is_refused() {
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    broker.create_group("g");
+    let fields = [("topic", "t"), ("group", "g"), ("offset", "5"), ("timestamp", "-1")];
+    assert_eq!(broker.call(INVOKE_BROKER_TO_RESET_OFFSET, &fields, "").code, 29);
 }
 
 #[test]

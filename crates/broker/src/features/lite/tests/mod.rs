@@ -281,6 +281,10 @@ fn last_subscriber_owns_the_lite_topic_in_an_exclusive_group() {
     send(broker, "aaa");
     subscribe(broker, "one", "PARTIAL_ADD", "a", "");
     broker.recorded_actions.clear();
+    for (kind, value) in [("POLICY", 3), ("TAIL_N", -2), ("OFFSET", -1), ("TIMESTAMP", -1)] {
+        let option = format!(r#","offsetOption":{{"type":"{kind}","value":{value}}}"#);
+        assert_eq!(subscribe(broker, "two", "PARTIAL_ADD", "a", &option), 29, "{option}");
+    }
     subscribe(broker, "two", "PARTIAL_ADD", "a", r#","offsetOption":{"type":"TAIL_N","value":2}"#);
     let [Action::NotifyClient { command, .. }] = &broker.recorded_actions[..] else {
         panic!("{:?}", broker.recorded_actions)

@@ -125,6 +125,9 @@ fn invalid_requests_are_rejected_with_a_reason() {
         );
     };
     assert_rejected(request::POP_MESSAGE, &[("maxMsgNums", "33")], 29, "32 messages at most");
+    assert_rejected(request::POP_MESSAGE, &[("invisibleTime", "-1")], 29, "invisibleTime is -1");
+    assert_rejected(request::POP_MESSAGE, &[("initMode", "2")], 29, "initMode is 2");
+    assert_rejected(request::POP_MESSAGE, &[("order", "yes")], 1, "expected true or false");
     assert_rejected(request::POP_MESSAGE, &[("topic", "u")], 17, "topic[u] not exist");
     assert_rejected(request::POP_MESSAGE, &[("queueId", "2")], 29, "has 2 queues");
     assert_rejected(request::POP_MESSAGE, &[("exp", "||")], 23, "names no tag");
@@ -143,7 +146,10 @@ fn extreme_invisible_and_poll_times_do_not_overflow() {
     let longest = i64::MAX.to_string();
     let popped = pop(test_broker, &[("invisibleTime", &longest), ("pollTime", &longest)]);
     restart(test_broker, Offsets::Kept);
-    assert_eq!([i64::MAX, i64::MIN].map(|millis| change_invisible_time(test_broker, &popped[0], millis, &[])), [0, 0]);
+    assert_eq!(
+        [i64::MAX, i64::MIN, 0].map(|millis| change_invisible_time(test_broker, &popped[0], millis, &[])),
+        [0, 29, 0]
+    );
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "a'");
 }
 

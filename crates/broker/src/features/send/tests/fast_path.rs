@@ -18,7 +18,9 @@ use crate::testing::{TestBroker, client, command, send_fields};
 /// deliberately malformed: it has neither separator.
 const COMMON_PROPERTIES: [&str; 7] =
     ["UNIQ_KEY=u;", "UNIQ_KEY=ü;", "TAGS=a;", "KEYS=a b  c d;", "WAIT=false;", "x=$\0;", "open"];
-const RARE_PROPERTIES: [&str; 8] = [
+const RARE_PROPERTIES: [&str; 10] = [
+    "DELAY=2s;",
+    "TRAN_MSG=yes;",
     "DELAY=2;",
     "DELAY=-1;",
     "TRAN_MSG=true;",

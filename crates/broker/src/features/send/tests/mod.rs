@@ -12,6 +12,7 @@ mod light_queue_limit;
 mod low_memory;
 mod reply;
 mod resend;
+mod values;
 
 use std::time::Duration;
 
@@ -100,7 +101,7 @@ fn sends_are_validated_as_in_java() {
         &[("i", "TIMER_DELAY_SEC\u{1}nine\u{2}")],
         "x",
         13,
-        "the message is illegal: timer message illegal, its delay or delivery time is not an integer",
+        r#"the message is illegal: the property TIMER_DELAY_SEC is "nine", expected a whole number of seconds"#,
     );
     let malformed =
         r#"SendMessageRequestHeader, SendMessageRequestHeaderV2: the field flag is "x", expected a 32-bit number"#;
@@ -111,11 +112,11 @@ fn sends_are_validated_as_in_java() {
 /// Regression test: if the first record of the commit log was flagged as rolled back, it was mistaken for corruption
 /// and stopped the broker. The `sysFlag` values 4, 8 and 12 mean prepared, committed and rolled back.
 #[test]
-fn transaction_flags_on_a_normal_message_are_ignored() {
+fn transaction_flags_on_a_forwarded_message_are_ignored() {
     for flags in ["4", "8", "12"] {
         let mut broker = TestBroker::new();
         broker.create_topic("t");
-        assert_eq!(send(&mut broker, "t", &[("f", flags)], "one").code, 0);
+        assert_eq!(send(&mut broker, "t", &[("f", flags), ("i", "CLUSTER\u{1}c")], "one").code, 0);
         assert_eq!(max_offset(&broker, "t", 0), 1, "sysFlag {flags}");
     }
 }

@@ -2,7 +2,7 @@
 //! requester (the producer of the request message), stores it and responds to the replier.
 //!
 //! Response codes: 0 SUCCESS, 1 SYSTEM_ERROR, 10 FLUSH_DISK_TIMEOUT, 14 SERVICE_NOT_AVAILABLE, 206 CONSUMER_NOT_ONLINE.
-//! Request 326 is PUSH_REPLY_MESSAGE_TO_CLIENT. Header field `f` is the `sysFlag`, in which 12 means a rolled back
+//! Request 326 is PUSH_REPLY_MESSAGE_TO_CLIENT. Header field `f` is the `sysFlag`, in which 8 means a committed
 //! transaction. `heartbeat(n, ..)` registers `client-n` on connection `n`, and `send_from(n, ..)` sends a request over
 //! that connection.
 
@@ -79,10 +79,10 @@ fn a_reply_is_pushed_unchanged_and_stored_without_transaction_flags() {
     broker.heartbeat(2, "g", &["t"]);
     let mut fields = send_fields(TOPIC, "0", "REPLY_TO_CLIENT\u{1}client-2\u{2}");
     fields.retain(|(name, _)| *name != "f");
-    fields.push(("f", "12"));
+    fields.push(("f", "8"));
     let id = broker.send_from(1, command(SEND_REPLY_MESSAGE_V2, &fields, "yes"));
     let (_, command, reply) = take_pushed_reply(&mut broker);
-    assert_eq!(PushReplyRequest::decode(&command.ext).unwrap().sys_flag, 12);
+    assert_eq!(PushReplyRequest::decode(&command.ext).unwrap().sys_flag, 8);
     broker.handle_event(Event::ReplyPushed { reply, response: Ok(Command::default()) });
     assert_eq!((broker.take_response(id).unwrap().code, stored_count(&broker)), (0, 1));
 }
