@@ -34,6 +34,7 @@ mod faults {
     pub mod soak;
     pub mod stale_routes;
     pub mod store_files;
+    pub mod strangers;
     pub mod unrelated_logs;
     pub mod unusual_files;
     pub mod zero_window;

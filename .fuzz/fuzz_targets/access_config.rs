@@ -10,7 +10,7 @@ use libfuzzer_sys::fuzz_target;
 use mqcontainer::config::{Config, HostEnv};
 
 /// Keys whose values have a syntax of their own, or name a file that has one.
-const KEYS: [&str; 9] = [
+const KEYS: [&str; 10] = [
     "fileReservedTime",
     "initAuthenticationUser",
     "innerClientAuthenticationCredentials",
@@ -18,6 +18,7 @@ const KEYS: [&str; 9] = [
     "quota.user.send_messages_per_second",
     "quota.topic.receive_bytes_per_second",
     "security.secret_key",
+    "security.trusted_networks",
     "security.trusted_proxies",
     "tls.config.file",
 ];

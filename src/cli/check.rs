@@ -8,7 +8,7 @@ use mqcontainer_config::{ClusterFile, Config, HostChoice, HostEnv, with_stand_in
 use mqcontainer_env::{Bucket, HandshakeLimiter, SystemDisk, SystemEntropy, probe_bucket};
 use mqcontainer_observe::logs;
 
-use super::config_file::{ConfigFile, load_config, load_own_config, read_cluster_file};
+use super::config_file::{ConfigFile, for_server, load_config, load_own_config, read_cluster_file};
 use super::{EXIT_CONFIG, fail, print, report_config_errors};
 use crate::container;
 
@@ -37,7 +37,7 @@ pub(super) fn check(file: ConfigFile<'_>, skips_bucket: bool) -> ExitCode {
             return code;
         }
     }
-    match load_own_config(file, &host_env) {
+    match load_own_config(file, &host_env).and_then(for_server) {
         Ok((config, warnings)) => {
             for warning in &warnings.0 {
                 logs::print_warning(warning);
@@ -71,7 +71,7 @@ fn check_hosts(
     let mut configs = Vec::new();
     let mut hosts_by_error: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for name in cluster.host_names() {
-        match load_config(ConfigFile { host: HostChoice::Named(name), ..file }, host_env) {
+        match load_config(ConfigFile { host: HostChoice::Named(name), ..file }, host_env).and_then(for_server) {
             Ok((config, warnings)) => {
                 all_warnings.extend(warnings.0.iter().map(ToString::to_string));
                 configs.push(config);

@@ -67,6 +67,12 @@ pub(super) fn load_own_config(file: ConfigFile<'_>, host_env: &HostEnv) -> Resul
     Ok(loaded)
 }
 
+/// Fails if a server must not start with the loaded configuration. Commands that only use it to find a server still work.
+pub(super) fn for_server(loaded: (Config, Warnings)) -> Result<(Config, Warnings), Errors> {
+    loaded.0.check_exposure()?;
+    Ok(loaded)
+}
+
 pub(super) fn read_cluster_file(file: ConfigFile<'_>, host_env: &HostEnv) -> Option<ClusterFile> {
     let path = file.path();
     ClusterFile::read(path, &(host_env.read)(path).ok()?, host_env)

@@ -28,7 +28,8 @@ use mqcontainer_tools::{archive, backup, bench, commands, import, mqadmin, secur
 
 use self::check::{check, expand};
 use self::config_file::{
-    ConfigFile, cluster_of, container_of, load_config, load_for_stores, load_own_config, read_cluster_file, standby_of,
+    ConfigFile, cluster_of, container_of, for_server, load_config, load_for_stores, load_own_config, read_cluster_file,
+    standby_of,
 };
 use crate::container::{self, Outcome, ProcessOptions};
 use crate::dev;
@@ -446,7 +447,7 @@ fn secure(arguments: &secure::Arguments) -> ExitCode {
 fn run(file: ConfigFile<'_>, log_filter: Option<&str>) -> ExitCode {
     let env_filter = std::env::var("RUST_LOG").ok();
     let host_env = container::host_env();
-    let (config, warnings) = match load_own_config(file, &host_env) {
+    let (config, warnings) = match load_own_config(file, &host_env).and_then(for_server) {
         Ok(loaded) => loaded,
         Err(errors) => return report_config_errors(&errors),
     };

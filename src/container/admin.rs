@@ -41,6 +41,7 @@ use serde::Serialize;
 
 use super::controller::Controller;
 use super::error::Error;
+use super::known_peers::PeerDirectory;
 use super::masters::Masters;
 use super::process::status::ProcessStatusSource;
 use super::reload::{Caller, Components, Refusal, Reloader, RouteVerdict};
@@ -146,9 +147,14 @@ impl AdminService {
     }
 
     /// Begins to accept reloads, once everything that they can change has been started.
-    pub(super) fn enable_reloads(&self, controller: Option<&Controller>, proxy: Option<&Proxy>) {
+    pub(super) fn enable_reloads(
+        &self,
+        controller: Option<&Controller>,
+        proxy: Option<&Proxy>,
+        peers: Arc<PeerDirectory>,
+    ) {
         let controller = controller.cloned();
-        self.shared.reloader.enable(Components { controller, proxy_quotas: proxy.map(Proxy::quotas) });
+        self.shared.reloader.enable(Components { controller, proxy_quotas: proxy.map(Proxy::quotas), peers });
     }
 
     pub(super) fn reloader(&self) -> Arc<Reloader> {

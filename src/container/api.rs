@@ -39,7 +39,9 @@ impl Configuration {
     pub fn from_file(path: impl AsRef<Path>) -> Result<Configuration, Errors> {
         let (path, host_env) = (path.as_ref(), host_env());
         let content = (host_env.read)(path).map_err(|error| Errors::unreadable(path, &error))?;
-        Configuration::read(path, &content, HostChoice::Local, &host_env)
+        let configuration = Configuration::read(path, &content, HostChoice::Local, &host_env)?;
+        configuration.config.check_exposure()?;
+        Ok(configuration)
     }
 
     /// Parses a configuration from text in the format of `container.toml`.
@@ -49,12 +51,13 @@ impl Configuration {
     pub fn from_text(text: &str) -> Result<Configuration, Errors> {
         let mut configuration =
             Configuration::read(Path::new("container.toml"), text.as_bytes(), HostChoice::Local, &host_env())?;
+        configuration.config.check_exposure()?;
         configuration.config.mark_as_text();
         Ok(configuration)
     }
 
     /// Parses `content`, which was read from `path`, and also warns about brokers without a NameServer and about ports
-    /// that are exposed without authentication.
+    /// that access control does not cover.
     pub(crate) fn read(
         path: &Path,
         content: &[u8],

@@ -52,6 +52,7 @@ mod error;
 mod founding;
 mod generation;
 mod http;
+mod known_peers;
 mod masters;
 mod peer_names;
 mod process;
@@ -69,6 +70,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_auth::trust::PortKind;
 use mqcontainer_config::{Config, HostEnv};
 use mqcontainer_env::{ClusterId, Env, MemoryGuard, Tasks};
 use mqcontainer_observe::http::{BoundListener, Server};
@@ -86,6 +88,7 @@ use crate::cluster::registration::Registrar;
 use admin::AdminService;
 use controller::Controller;
 use http::scrape::Scraper;
+use known_peers::{PeerDirectory, RunningServers};
 use shared::Shared;
 pub(crate) use tls::ContainerTls;
 
@@ -224,9 +227,7 @@ fn create_transport(config: &Config, tls: &ContainerTls, env: &Env) -> Arc<Trans
     let cluster_id = config.container.cluster_id.as_ref().map(|id| ClusterId::new(id, &env.clock));
     let security = tls.remoting_security(config).with_cluster_id(cluster_id);
     let transport = Transport::with_security(transport_limits(config), security);
-    if config.restricts_proxy_headers() {
-        transport.security.restrict_proxy_headers(&config.security.trusted_proxies);
-    }
+    transport.security.restrict_proxy_headers(&config.security.trusted_proxies);
     transport
 }
 
@@ -250,13 +251,13 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
 
     let metrics = http::scrape::process_metrics(&config, env);
     let access = Access::start(&config.security, env).map_err(mqcontainer_ports::Error::AuditLog)?;
-
+    let peers = PeerDirectory::new(access.trust(), &config).await;
     let process_status = create_process_status(&config, env, &transport, &tls);
     let namesrv = start_namesrv(&config, env, &port_table, &access, &process_status.reachability).await?;
     let controller = start_controller(&config, env, &port_table, &access, &metrics).await?;
     let registrar = Registrar::for_container(&config.container, env, &transport).await;
     // TLS and authentication for the HA and Raft connections between replicas.
-    let link_security = tls.link_security(&config, env, &transport, access.audit().clone());
+    let link_security = tls.link_security(&config, env, &transport, &access);
     let memory_guard = Arc::new(MemoryGuard::new(mqcontainer_config::memory_limit(&host_env).map(i64::unsigned_abs)));
     let shared = Arc::new(Shared {
         env: Env { memory: memory_guard, ..env.clone() },
@@ -280,12 +281,13 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         lifecycle_tasks: env.tasks.child(),
     });
     let supervisor = Supervisor::new(Arc::clone(&shared), Arc::clone(&config));
+    let embedded_controller = controller.as_ref().map(|(controller, _)| controller);
 
     let http = bind_http(&config, &tls)?;
 
     let admin_service =
         AdminService::new(Arc::clone(&shared), supervisor.clone(), Arc::clone(&config), Arc::new(host_env));
-    admin_service.start_placement(controller.as_ref().map(|(controller, _)| controller)).await;
+    admin_service.start_placement(embedded_controller).await;
     let ports = open_admin_ports(&config, env, &port_table, &access, admin_service.clone())?;
 
     let proxy = start_proxy(&config, env, &shared, &metrics).await?;
@@ -294,9 +296,10 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
 
     supervisor.start_all();
     shared.sharing.start(&supervisor);
-    peer_names::start(&shared, &supervisor, &config);
+    peers.start(RunningServers::new(&supervisor, &registrar, embedded_controller, &config), &env.tasks);
+    peer_names::start(&shared, &supervisor, &config, &peers);
     reachability::start(&shared, &supervisor, &config, proxy.as_ref(), &metrics);
-    admin_service.enable_reloads(controller.as_ref().map(|(controller, _)| controller), proxy.as_ref());
+    admin_service.enable_reloads(embedded_controller, proxy.as_ref(), peers);
     // Serve HTTP only now: with an empty broker table, `/readyz` would report that all brokers are ready.
     let scraper = Scraper {
         metrics,
@@ -312,7 +315,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         config: Arc::clone(&config),
         proxy: proxy.as_ref().map(Proxy::metrics),
         tls,
-        controller: controller.as_ref().map(|(controller, _)| controller.clone()),
+        controller: embedded_controller.cloned(),
     };
     let http = serve_http(http, scraper, admin_service.clone(), namesrv.as_ref().map(|it| it.handle.clone()));
     Ok(Container {
@@ -338,7 +341,7 @@ async fn start_controller(
     metrics: &ProcessMetrics,
 ) -> Result<Option<(Controller, OpenPort)>, StartError> {
     let Some(options) = &config.controller else { return Ok(None) };
-    let guard = access.create_server_guard(Port::Controller, controller::OWNER, &config.security.controller);
+    let guard = access.create_server_guard(Port::Controller, PortKind::Controller, controller::OWNER);
     Controller::start(options, &config.security, env, &port_table.with_guard(guard), metrics).await.map(Some)
 }
 
@@ -385,7 +388,7 @@ fn open_admin_ports(
         return Ok(None);
     }
     let port_table =
-        port_table.with_guard(access.create_server_guard(Port::Container, CONTAINER_OWNER, &config.security.admin));
+        port_table.with_guard(access.create_server_guard(Port::Container, PortKind::Admin, CONTAINER_OWNER));
     let admission = Admission::new(Port::Container, AdmissionLimits::default(), Arc::clone(&env.clock));
     let open = |port| {
         let service: Arc<dyn Service> = Arc::new(service.clone());
@@ -422,7 +425,7 @@ async fn start_namesrv(
         reachability.gate_name_server(handle.with_networks(options.networks.clone()), config, Arc::clone(&env.clock));
     let admission = Admission::new(Port::NameServer, AdmissionLimits::default(), Arc::clone(&env.clock));
     let port_table =
-        port_table.with_guard(access.create_server_guard(Port::NameServer, NAMESRV_OWNER, &config.security.namesrv));
+        port_table.with_guard(access.create_server_guard(Port::NameServer, PortKind::NameServer, NAMESRV_OWNER));
     let open = |port| {
         let address = SocketAddr::new(options.bind, port);
         port_table.open(&NAMESRV_OWNER.into(), address, Some(&admission), Arc::clone(&service))

@@ -11,6 +11,7 @@ use mqcontainer_config::{Broker, Config, Proxy};
 use mqcontainer_env::{Resolver, TaskKind};
 use mqcontainer_protocol::host_port::HostPort;
 
+use super::known_peers::PeerDirectory;
 use super::shared::Shared;
 use super::{CONTAINER_OWNER, Supervisor};
 
@@ -19,13 +20,14 @@ const FIRST_INTERVAL: Duration = Duration::from_secs(1);
 const LAST_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Starts the task that keeps the peers' addresses fresh until the container stops.
-pub(super) fn start(shared: &Arc<Shared>, supervisor: &Supervisor, config: &Arc<Config>) {
-    let tasks = &shared.env.tasks;
+pub(super) fn start(shared: &Arc<Shared>, supervisor: &Supervisor, config: &Arc<Config>, peers: &Arc<PeerDirectory>) {
+    let (tasks, peers) = (&shared.env.tasks, Arc::clone(peers));
     let (shared, supervisor, config) = (Arc::clone(shared), supervisor.clone(), Arc::clone(config));
     drop(tasks.spawn(TaskKind::Outgoing, &CONTAINER_OWNER.into(), async move {
         let rounds = async {
             let mut interval = FIRST_INTERVAL;
             loop {
+                peers.refresh().await;
                 prefetch_peers(&shared, &supervisor, &config).await;
                 tokio::time::sleep(interval).await;
                 interval = LAST_INTERVAL.min(2 * interval);
@@ -38,13 +40,12 @@ pub(super) fn start(shared: &Arc<Shared>, supervisor: &Supervisor, config: &Arc<
     }));
 }
 
-/// The embedded Controller resolves its peers itself, because a reload can change them.
+/// Resolves the peers that the file does not name.
 async fn prefetch_peers(shared: &Shared, supervisor: &Supervisor, config: &Config) {
-    let brokers = Vec::from_iter(supervisor.brokers().iter().filter_map(|it| supervisor.last_config(&it.identity)));
+    let brokers = supervisor.last_configs();
     let mut addresses = shared.registrar.addresses();
     addresses.extend(config.proxy.iter().flat_map(|proxy| proxy.namesrv_addrs.clone()));
-    addresses.extend(brokers.iter().flat_map(|broker| configured_peers(broker)));
-    addresses.iter().for_each(|address| Resolver::system().prefetch(address));
+    addresses.extend(brokers.iter().flat_map(|broker| broker.named_servers()));
 
     // Other brokers are known only to the NameServers. A cluster that uses no names is spared the query.
     let has_named_peer = addresses.iter().any(|address| HostPort::split(address).ip().is_none());
@@ -71,12 +72,6 @@ fn proxy_client(shared: &Shared, proxy: &Proxy) -> AdminClient {
     }
     let client = shared.client.with_credentials(shared.security.credentials_for_namesrv_and_controller(&proxy.access));
     AdminClient::over(client, namesrvs, Arc::clone(&shared.env.clock))
-}
-
-pub(super) fn configured_peers(broker: &Broker) -> Vec<String> {
-    let members = broker.dledger.iter().flat_map(|group| &group.peers).map(|peer| &peer.address);
-    let controllers = broker.controller_mode.iter().flat_map(|mode| &mode.controllers);
-    members.chain(controllers).chain(&broker.replication.master_ha_address).cloned().collect()
 }
 
 /// In Controller mode, a replica learns another's `brokerIP2` only when that becomes its master. If `broker` has a separate

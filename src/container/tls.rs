@@ -9,7 +9,7 @@ use mqcontainer_config::Config;
 use mqcontainer_env::{Disk, Env, HandshakeLimiter, TlsClient, TlsError, TlsFiles, TlsServer, TlsServerOptions};
 use mqcontainer_observe::catalogue as series;
 use mqcontainer_observe::exposition::{MetricsSource, to_sample};
-use mqcontainer_ports::access::AuditLog;
+use mqcontainer_ports::access::Access;
 use mqcontainer_remoting::{Transport, TransportSecurity};
 use mqcontainer_replication::link::security::LinkSecurity;
 
@@ -58,11 +58,12 @@ impl ContainerTls {
         config: &Config,
         env: &Env,
         transport: &Transport,
-        audit: AuditLog,
+        access: &Access,
     ) -> LinkSecurity {
         let client = self.client.clone().filter(|_| config.tls.is_ha_enabled);
-        let security =
-            LinkSecurity::new(env, &config.security, Some((config.tls.ha_mode, self.link_server.clone())), client);
+        let server = Some((config.tls.ha_mode, self.link_server.clone()));
+        let security = LinkSecurity::new(env, &config.security, access.trust(), server, client);
+        let audit = access.audit().clone();
         security.set_audit_sink(move |record| audit.record(record));
         if let Some(id) = transport.security.cluster_id() {
             security.set_cluster_id(id);

@@ -46,6 +46,7 @@ pub(super) fn run(
         values.retain(|key, _| arguments.has(PRINT_ALL) || IMPORTANT_KEYS.split_whitespace().any(|it| it == key));
         return Ok(CommandOutcome::TextToPrint(mqcontainer_config::properties_text(&values)));
     }
+    config.check_exposure().map_err(Error::Config)?;
     start_logging(options.server, &config, &host_env, log_filter)?;
     Invocation::of_server(&host_env.current_dir.join(config.main_file()), &SystemDisk).install();
     build_info::log_start();

@@ -21,6 +21,7 @@ async fn an_ipv4_client_is_stored_with_an_ipv4_born_host() -> TestResult<()> {
     let (dir, [admin, namesrv, port]) = (tempfile::tempdir()?, [(); 3].map(|()| free_port()));
     let text = configuration(dir.path(), admin, namesrv, &broker_table("a", port));
     let text = text.replace("bindAddress = \"127.0.0.1", "bindAddress = \"::ffff:127.0.0.1");
+    let text = text + "[security]\ntrusted_proxies = '127.0.0.1'\ntrusted_networks = '192.0.2.1'";
     let running = TestContainer::from_text(dir, &text, (admin, namesrv), |env| env).await?;
     running.container.ready().await?;
     let (peer, broker) = (TestClient::new(), format!("127.0.0.1:{port}"));

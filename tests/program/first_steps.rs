@@ -33,6 +33,7 @@ impl Reader<'_> {
         let programs = Path::new(env!("CARGO_BIN_EXE_mqcontainer")).parent().unwrap();
         let mut command = isolated("/bin/sh");
         command.args(["-c", line]).current_dir(self.dir).env("HOME", self.dir).env("TMPDIR", self.dir);
+        command.env_remove(crate::support::TRUSTED_NETWORKS);
         command.env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH").unwrap()));
         command
     }

@@ -86,6 +86,9 @@ pub fn free_port() -> u16 {
     ports::claim(&[-2, -1, 0, 1])
 }
 
+/// The environment variable that supplies `trusted_networks`. Earlier releases ignore it, but would refuse the key.
+pub const TRUSTED_NETWORKS: &str = "MQCONTAINER_TRUSTED_NETWORKS";
+
 /// Returns the environment of this machine without `NAMESRV_ADDR`, which would register a test's brokers with the
 /// developer's own cluster.
 pub fn host_env() -> HostEnv {

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{TestResult, skip};
+use super::{TRUSTED_NETWORKS, TestResult, network, skip};
 
 /// Environment variable that is set when the test runs inside the namespaces.
 const INSIDE_ENV_VAR: &str = "CLUSTER_WORLD";
@@ -18,7 +18,7 @@ const UNSHARE_FLAGS: [&str; 5] = ["--net", "--pid", "--fork", "--kill-child", "-
 const USER_NAMESPACE_FLAGS: [&str; 2] = ["--user", "--map-root-user"];
 
 /// Runs `body` in new namespaces. The test is skipped if the machine does not allow namespaces or lacks `unshare` or
-/// `ip`.
+/// `ip`. The containers that it starts trust the simulated network.
 pub fn run_isolated(body: impl FnOnce() -> TestResult<()>) -> TestResult<()> {
     if is_isolated() {
         return body();
@@ -34,6 +34,7 @@ pub fn run_isolated(body: impl FnOnce() -> TestResult<()>) -> TestResult<()> {
         .arg(std::env::current_exe()?)
         .args(["--exact", test, "--nocapture"])
         .env(INSIDE_ENV_VAR, "1")
+        .env(TRUSTED_NETWORKS, network::ALL_ADDRESSES)
         .output()?;
     let stdout = String::from_utf8_lossy(&output.stdout);
     println!("{stdout}{}", String::from_utf8_lossy(&output.stderr));

@@ -47,6 +47,9 @@ impl Host {
 
 /// The network prefix. It is reserved for network benchmarks (RFC 2544) and is not routed.
 const PREFIX: [u8; 3] = [198, 18, 0];
+/// That network, and the address of [`Host::TEST`], as values of `trusted_networks`.
+pub(crate) const ALL_ADDRESSES: &str = "198.18.0.0/24";
+pub(crate) const TEST_ADDRESS: &str = "198.18.0.1";
 /// The last octet of the first host's address.
 const FIRST_HOST_OCTET: u8 = 1;
 /// The size of the buffer for one packet.

@@ -16,6 +16,7 @@ pub fn isolated(program: impl AsRef<OsStr>) -> Command {
     const COVERAGE_FILE: &str = "LLVM_PROFILE_FILE";
     let mut command = Command::new(program);
     command.env_clear().envs(std::env::var_os(COVERAGE_FILE).map(|file| (COVERAGE_FILE, file)));
+    command.envs(crate::namespaces::is_isolated().then_some((crate::TRUSTED_NETWORKS, crate::network::ALL_ADDRESSES)));
     command
 }
 

@@ -66,6 +66,12 @@ fn parse_range(text: &str) -> Result<IpNet, AddressError> {
     Ok(range)
 }
 
+impl FromIterator<IpAddr> for AddressList {
+    fn from_iter<I: IntoIterator<Item = IpAddr>>(addresses: I) -> AddressList {
+        AddressList(addresses.into_iter().map(|address| address.to_canonical().into()).collect())
+    }
+}
+
 /// Parses items separated by commas, semicolons or whitespace.
 impl FromStr for AddressList {
     type Err = AddressError;

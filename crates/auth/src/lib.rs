@@ -40,6 +40,8 @@ mod table;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod trust;
 pub mod user_set;
 pub mod users_file;
 mod waiting_read;

@@ -1,7 +1,7 @@
 //! Differences between a running configuration and its file, from which `mqcontainer reload` makes its plan.
 //!
 //! A change is *live* if a reload applies it without a restart. That covers the keys that UPDATE_BROKER_CONFIG can
-//! change, and also quotas and weights, which no request may change.
+//! change, and also quotas, weights and the trusted networks, which no request may change.
 
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
@@ -16,6 +16,7 @@ use super::load::INCLUDE;
 use super::raw::{Document, RawEntry, RawValue};
 use super::risks::{Risk, risk_of};
 use super::rules::check_broker;
+use super::security::TRUSTED_NETWORKS_KEY;
 use super::update::is_reloadable;
 use super::values::{Value, Values};
 
@@ -80,7 +81,9 @@ impl WrittenKeys {
         ];
         let mut keys = Vec::new();
         for (section, table) in tables {
-            keys.extend(table.iter().flat_map(|table| &table.entries).map(|entry| (section, entry.clone())));
+            let entries = table.iter().flat_map(|table| &table.entries);
+            let needs_restart = |entry: &&RawEntry| entry.key != TRUSTED_NETWORKS_KEY;
+            keys.extend(entries.filter(needs_restart).map(|entry| (section, entry.clone())));
         }
         WrittenKeys(keys)
     }
@@ -275,6 +278,7 @@ impl Config {
                 changes.live.push((section, live));
             }
         }
+        changes.live.extend(self.trusted_networks_change(file).map(|change| (Section::Security, vec![change])));
         if self.container.address_server != file.container.address_server {
             changes.pending.push("the address server".to_owned());
         }
@@ -287,6 +291,18 @@ impl Config {
             changes.pending.extend(self.written_keys.describe_changes(&file.written_keys, section));
         }
         changes
+    }
+
+    fn trusted_networks_change(&self, file: &Config) -> Option<KeyChange> {
+        let [from, to] = [self, file].map(|config| config.trusted_networks.clone().unwrap_or_default());
+        let risk = if from.includes(&to) { Risk::RefusesMessages } else { Risk::OpensAccess };
+        (!from.includes(&to) || !to.includes(&from)).then(|| KeyChange {
+            key: TRUSTED_NETWORKS_KEY,
+            from: from.to_string(),
+            to: to.to_string(),
+            is_live: true,
+            risk: Some(risk),
+        })
     }
 
     fn values_of(&self, section: Section) -> Option<&Values> {
@@ -316,8 +332,11 @@ impl Config {
         changes_between(old, new, is_live)
     }
 
-    /// Takes the live values of the container or of the Proxy from `file`.
+    /// Takes the live values of the container, the Proxy or `[security]` from `file`.
     pub fn adopt_live_values(&mut self, file: &Config, section: Section) {
+        if section == Section::Security {
+            return self.trusted_networks.clone_from(&file.trusted_networks);
+        }
         let (Some(old), Some(new)) = (self.values_of(section), file.values_of(section)) else { return };
         let values = with_live_values(old, new, &self.section_changes(file, section));
         if section == Section::Container {

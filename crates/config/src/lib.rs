@@ -57,6 +57,7 @@ mod load;
 mod memory_limit;
 mod metrics_port;
 mod name_servers;
+mod named_servers;
 mod parse_value;
 #[doc(hidden)]
 pub mod pasted_text;
@@ -108,6 +109,8 @@ pub use deprecated::{Outside, Place, STORE_FILES, text_of_properties};
 pub use diff::KeyChange;
 pub use encoding::{UTF8_BYTE_ORDER_MARK, decode as decode_text, decode_yaml_text};
 pub use error::{Error, Errors, PathCollision, SourceLocation, Warning, Warnings};
+#[doc(hidden)]
+pub use exposure::access_remedies;
 pub use host_env::{HostEnv, ReadFile, Variable};
 pub use java_server::{JavaOptions, JavaServer, Override};
 pub use memory_limit::memory_limit;

@@ -103,7 +103,6 @@ impl Config {
         let added_brokers = std::slice::from_ref(&broker);
         warn_overridden_name_servers(&self.container, added_brokers, &mut diagnostics.warnings);
         warn_unreachable_brokers(&self.container, added_brokers, &mut diagnostics.warnings);
-        self.warn_if_broker_unprotected(&broker, &mut diagnostics.warnings);
         if broker.values.bool("useTLS") && !self.tls.is_enabled {
             const WARNING: &str = "ignored: this container's outgoing connections use no TLS; set enable in [tls]";
             diagnostics.warnings.push(&broker.values.location("useTLS"), "useTLS", WARNING);
@@ -257,7 +256,6 @@ pub(super) fn build(
     if proxy::is_proxy_only(document) {
         container.ports = ContainerPorts { main: 0, fast: 0 };
     }
-    let current_dir = host_env.current_dir.clone();
     let security = security?;
     let mut config = Config {
         container,
@@ -265,17 +263,19 @@ pub(super) fn build(
         namesrv,
         controller,
         proxy,
-        security,
+        security: security.options,
+        trusted_networks: security.trusted_networks,
         tls,
         archive: archive.options,
         archive_times: archive.times,
         brokers,
         cluster_host: document.cluster_host.clone(),
         listed_hosts: document.listed_hosts.clone(),
+        replica_hosts: document.replica_hosts.clone(),
         declarations,
         defaults,
         written_keys: WrittenKeys::new(document),
-        current_dir,
+        current_dir: host_env.current_dir.clone(),
     };
     config.record_update_constraints();
     check_process_ports(&config, &mut diagnostics.errors);

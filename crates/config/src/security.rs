@@ -1,6 +1,8 @@
 //! Construction of the [`Security`] options from `[security]`, or from the keys that begin with `security.` in a Java
 //! properties or JSON file.
 
+use mqcontainer_auth::AddressList;
+
 use super::checked::Security;
 use super::error::{Error, Errors, SourceLocation};
 use super::host_env::HostEnv;
@@ -13,6 +15,17 @@ use crate::advice::Advice;
 
 /// The prefix of the keys of `[security]` in a file that has no tables.
 pub(super) const PREFIX: &str = "security.";
+
+pub(super) const TRUSTED_NETWORKS_KEY: &str = "trusted_networks";
+
+/// The default of that key.
+pub(super) const TRUSTED_NETWORKS_VARIABLE: &str = "MQCONTAINER_TRUSTED_NETWORKS";
+
+/// `[security]`. The networks are kept apart, because only they can change without a restart.
+pub(super) struct SecurityTable {
+    pub options: Security,
+    pub trusted_networks: Option<AddressList>,
+}
 
 /// One key per kind of port, which makes that port require credentials. Each defaults to `require_credentials`.
 const REQUIRE_CREDENTIALS_KEYS: [&str; 6] = [
@@ -30,7 +43,7 @@ pub(super) fn build(
     file_start: &SourceLocation,
     host_env: &HostEnv,
     diagnostics: &mut Diagnostics,
-) -> Option<Security> {
+) -> Option<SecurityTable> {
     let (location, entries) = table.map_or((file_start, [].as_slice()), |table| (&table.location, &table.entries));
     let port_default = |key: &str, values: &Values| {
         REQUIRE_CREDENTIALS_KEYS.contains(&key).then(|| Value::Bool(values.bool("require_credentials")))
@@ -45,7 +58,25 @@ pub(super) fn build(
             "this file can open a secured store without a confirmation; remove the key after the start";
         diagnostics.warnings.push(&values.location("allow_open_access"), "allow_open_access", WARNING);
     }
-    Some(Security::from_values(&values))
+    let trusted_networks = match values.is_set(TRUSTED_NETWORKS_KEY) {
+        true => Some(values.networks(TRUSTED_NETWORKS_KEY)),
+        false => networks_of_environment(host_env, &mut diagnostics.errors),
+    };
+    Some(SecurityTable { options: Security::from_values(&values), trusted_networks })
+}
+
+fn networks_of_environment(host_env: &HostEnv, errors: &mut Errors) -> Option<AddressList> {
+    let text = (host_env.var)(TRUSTED_NETWORKS_VARIABLE).filter(|text| !text.trim().is_empty())?;
+    let networks = text.parse().ok();
+    if networks.is_none() {
+        errors.push(Error::BadValue {
+            place: None,
+            key: format!("environment variable {TRUSTED_NETWORKS_VARIABLE}"),
+            value: format!("{text:?}"),
+            expected: "IP addresses and networks such as 10.0.0.0/8, separated by commas".to_owned(),
+        });
+    }
+    networks
 }
 
 fn check_credentials(values: &Values, errors: &mut Errors) {

@@ -78,6 +78,8 @@ pub use fd_usage::FdUsage;
 pub use file_modes::{close_stdout_to_others, create_public_dir};
 pub use home_dir::{is_same_file, passwd_home};
 pub use host_name::host_name;
+#[doc(hidden)]
+pub use local_address::interface_addresses;
 pub use local_address::local_address;
 pub use memory_guard::{MemoryGuard, MemoryShortage};
 pub use objects::{ObjectDirectory, ObjectEntry, ObjectPage, ObjectStore};

@@ -25,6 +25,12 @@ pub fn local_address() -> IpAddr {
     usable.min_by_key(IpAddr::is_ipv6).unwrap_or(Ipv4Addr::LOCALHOST.into())
 }
 
+/// Returns the addresses of all interfaces, or none if the kernel does not list them.
+#[must_use]
+pub fn interface_addresses() -> Vec<IpAddr> {
+    if_addrs::get_if_addrs().unwrap_or_default().iter().map(if_addrs::Interface::ip).collect()
+}
+
 /// Returns the source address of the route to `destination`. Connecting a UDP socket sends no packet, so the port
 /// (9, the discard service) does not matter.
 fn source_address(wildcard: IpAddr, destination: IpAddr) -> Option<IpAddr> {

@@ -33,6 +33,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 pub struct Stream {
     inner: Inner,
     remote: SocketAddr,
+    claimed_client: Option<IpAddr>,
     /// Bytes that `look_ahead` has buffered and that have not been read yet.
     lookahead: Vec<u8>,
 }
@@ -63,11 +64,17 @@ impl Stream {
         // Without TCP_NODELAY, small frames wait for the previous frame's ACK. If setting it fails, the socket is about
         // to fail anyway.
         let _set_result = socket.set_nodelay(true);
-        Stream { inner: Inner::Tcp(socket), remote: canonical_address(remote), lookahead: Vec::new() }
+        Stream {
+            inner: Inner::Tcp(socket),
+            remote: canonical_address(remote),
+            claimed_client: None,
+            lookahead: Vec::new(),
+        }
     }
 
     pub(super) fn encrypted(session: TlsStream<Stream>) -> Stream {
-        Stream { remote: session.get_ref().0.remote, inner: Inner::Tls(Box::new(session)), lookahead: Vec::new() }
+        let &Stream { remote, claimed_client, .. } = session.get_ref().0;
+        Stream { remote, claimed_client, inner: Inner::Tls(Box::new(session)), lookahead: Vec::new() }
     }
 
     fn socket(&self) -> &TcpStream {
@@ -144,6 +151,17 @@ impl Stream {
     /// Replaces the peer's address with the client address that a load balancer has reported.
     pub fn set_remote(&mut self, remote: SocketAddr) {
         self.remote = canonical_address(remote);
+    }
+
+    /// Returns the client that a peer has reported although it is no listed load balancer.
+    #[doc(hidden)]
+    pub fn claimed_client(&self) -> Option<IpAddr> {
+        self.claimed_client
+    }
+
+    #[doc(hidden)]
+    pub fn set_claimed_client(&mut self, client: IpAddr) {
+        self.claimed_client = Some(client);
     }
 
     /// Returns the local address.

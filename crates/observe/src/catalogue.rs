@@ -434,6 +434,9 @@ families! {
         "Host names in use whose latest lookup failed or took more than a second. The log names them.";
     CLUSTER_ID_REFUSALS = "mqcontainer_cluster_id_refusals_total" Counter Process []
         "Connections that were closed because the other server has another cluster.id. The log names both ids.";
+    UNTRUSTED_REFUSALS = "mqcontainer_untrusted_refusals_total" Counter Process ["port"]
+        "Requests and links that were refused because their sender has no credentials and is not in a trusted network. \
+         port is broker, proxy, namesrv, controller, admin, ha, raft or http. The log names addresses.";
     LOG_SYNCS = "mqcontainer_log_syncs_total" Counter Process []
         "Disk syncs (fsync) for commit logs. One sync may cover several brokers on the same device.";
     RAFT_STREAMS = "mqcontainer_members_streams" Gauge Process []

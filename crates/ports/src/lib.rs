@@ -8,8 +8,8 @@
 //!  port  9876 ───> admission ──────────────> NameServer
 //! ```
 //!
-//! Admission control limits the requests in flight. On a broker's port, and on any port that requires credentials, a
-//! guard (`access`) judges each request before admission control does. A connection is bound to its port's service when
+//! Admission control limits the requests in flight. A guard (`access`) judges each request before admission
+//! control does. A connection is bound to its port's service when
 //! it is accepted, so requests need no table lookup. Ports open and close at runtime as brokers are added, removed and
 //! restarted.
 //!
@@ -26,6 +26,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use mqcontainer_auth::trust::PortTrust;
 use mqcontainer_env::Tasks;
 use mqcontainer_protocol::codes::response;
 use mqcontainer_protocol::command::Command;
@@ -110,6 +111,7 @@ pub struct PortTable {
     tasks: Tasks,
     greeter: Option<Arc<dyn Greeter>>,
     guard: Option<Arc<RegisteredGuard>>,
+    trust: Option<PortTrust>,
 }
 
 struct Shared {
@@ -142,7 +144,7 @@ impl PortTable {
     #[must_use]
     pub fn new(transport: &Arc<Transport>, tasks: &Tasks) -> PortTable {
         let shared = Shared { transport: Arc::clone(transport), ports: Mutex::default() };
-        PortTable { shared: Arc::new(shared), tasks: tasks.clone(), greeter: None, guard: None }
+        PortTable { shared: Arc::new(shared), tasks: tasks.clone(), greeter: None, guard: None, trust: None }
     }
 
     /// Returns a handle to the same table whose new ports run in the task group `tasks`.
@@ -158,11 +160,17 @@ impl PortTable {
         PortTable { greeter: Some(greeter), ..self.clone() }
     }
 
-    /// Returns a handle to the same table whose new ports pass each request through `guard`, if there is one. The guard
+    /// Returns a handle to the same table whose new ports pass each request through `guard`. The guard
     /// stays registered with access control until the handle is dropped and those ports are closed.
     #[must_use]
-    pub fn with_guard(&self, guard: Option<RegisteredGuard>) -> PortTable {
-        PortTable { guard: guard.map(Arc::new), ..self.clone() }
+    pub fn with_guard(&self, guard: RegisteredGuard) -> PortTable {
+        PortTable { trust: guard.guard().trust().cloned(), guard: Some(Arc::new(guard)), ..self.clone() }
+    }
+
+    /// Returns a handle to the same table for ports without a guard, whose service consults `trust` itself.
+    #[must_use]
+    pub fn with_trust(&self, trust: Option<PortTrust>) -> PortTable {
+        PortTable { trust, ..self.clone() }
     }
 
     /// Binds `address` for `owner` and starts serving immediately. Port 0 selects a free port.
@@ -200,7 +208,8 @@ impl PortTable {
             None => service,
         };
         let tasks = self.tasks.child();
-        listener.greeted_by(self.greeter.clone()).serve(owner, service, &self.shared.transport, &tasks);
+        let listener = listener.greeted_by(self.greeter.clone()).with_trust(self.trust.clone());
+        listener.serve(owner, service, &self.shared.transport, &tasks);
         tracing::info!(%owner, address = %status.address, "listening");
         Ok(OpenPort { port_table: self.clone(), status, tasks })
     }

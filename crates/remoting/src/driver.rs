@@ -86,6 +86,9 @@ impl Driver {
         (transport, permit): (&Arc<Transport>, Permit),
     ) -> io::Result<Driver> {
         let connection = Connection::new(stream.remote(), stream.local()?, transport, counters);
+        if let Some(client) = stream.claimed_client() {
+            connection.set_claimed_client(client);
+        }
         add(&counters.accepted, 1);
         add(&counters.active, 1);
         Ok(Driver {
@@ -271,6 +274,8 @@ impl Driver {
                 Ok(Decoded::ProxySource(source)) => {
                     if self.connection.transport().accepts_proxy_header(self.connection.remote()) {
                         self.connection.set_proxy_source(source);
+                    } else {
+                        self.connection.set_claimed_client(source.ip());
                     }
                 }
                 // The peer's first byte has arrived, and shows whether it starts a TLS handshake.

@@ -84,8 +84,10 @@ async fn take_proxy_header(stream: &mut Stream, transport: &Transport) -> io::Re
             HeaderDetection::Invalid(reason) => return Err(io::Error::new(io::ErrorKind::InvalidData, reason)),
             HeaderDetection::Header { length, source } => {
                 stream.skip(length);
-                if let Some(source) = source.filter(|_| transport.accepts_proxy_header(stream.remote())) {
-                    stream.set_remote(source);
+                match source {
+                    Some(source) if transport.accepts_proxy_header(stream.remote()) => stream.set_remote(source),
+                    Some(source) => stream.set_claimed_client(source.ip()),
+                    None => {}
                 }
                 return Ok(());
             }

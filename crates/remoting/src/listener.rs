@@ -4,11 +4,13 @@
 //! `Driver` is the task of one connection. The sweep is the periodic check of all connections for timeouts. `owner` is
 //! the name of the broker or other component to which the port belongs.
 
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_auth::trust::PortTrust;
 use mqcontainer_env::{AcceptError, AcceptedConnection, Acceptor, ListeningSocket, TaskKind, Tasks};
 
 use super::Counters;
@@ -35,6 +37,7 @@ pub struct Listener {
     local: SocketAddr,
     counters: Arc<Counters>,
     greeter: Option<Arc<dyn Greeter>>,
+    trust: Option<PortTrust>,
 }
 
 /// Binds a port; port 0 selects a free one. Must be called inside the runtime.
@@ -44,7 +47,7 @@ pub struct Listener {
 pub fn bind(address: SocketAddr, backlog: i32) -> io::Result<Listener> {
     let socket = mqcontainer_env::listen(address, backlog)?;
     let local = socket.local_addr()?;
-    Ok(Listener { socket, local, counters: Arc::default(), greeter: None })
+    Ok(Listener { socket, local, counters: Arc::default(), greeter: None, trust: None })
 }
 
 impl Listener {
@@ -72,6 +75,14 @@ impl Listener {
         Listener { greeter, ..self }
     }
 
+    /// Sets the trust by which the service judges connections. The port then gives a stranger's name time to resolve,
+    /// and closes the connections that lose their standing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_trust(self, trust: Option<PortTrust>) -> Listener {
+        Listener { trust, ..self }
+    }
+
     /// Serves until `tasks` is cancelled. The port then stops accepting and reading, writes outstanding responses for
     /// at most [`Limits::drain`](super::Limits::drain), and closes. All its tasks belong to `tasks`, so `tasks.ended()`
     /// waits until the port and its connections are closed.
@@ -84,6 +95,7 @@ impl Listener {
             transport: Arc::clone(transport),
             tasks: tasks.clone(),
             open_connections: Arc::default(),
+            trust: self.trust.map(Arc::new),
         };
         let registration = PortRegistration::new(&port);
         tasks.spawn(TaskKind::Listener, owner, port.run(self.socket, self.greeter, registration));
@@ -100,6 +112,7 @@ pub(super) struct Port {
     pub(super) transport: Arc<Transport>,
     pub(super) tasks: Tasks,
     pub(super) open_connections: Arc<OpenConnections>,
+    trust: Option<Arc<PortTrust>>,
 }
 
 impl Port {
@@ -112,16 +125,15 @@ impl Port {
         let mut sweep = OpenConnections::sweep_timer(self.transport.limits());
         let cancelled = self.tasks.cancelled();
         tokio::pin!(cancelled);
+        let mut revocations = Box::pin(self.close_revoked_connections());
         loop {
             tokio::select! {
                 biased;
                 () = &mut cancelled => break,
+                never = &mut revocations => match never {},
                 _ = sweep.tick() => self.open_connections.sweep(&self.transport),
                 accept_result = acceptor.next() => match accept_result {
-                    Ok(accepted) => match &greeter {
-                        Some(greeter) => self.greet(accepted, Arc::clone(greeter)),
-                        None => self.spawn_driver(accepted, Stage::first(self.transport.limits())),
-                    },
+                    Ok(accepted) => self.on_accepted(accepted, greeter.clone()),
                     Err(AcceptError::Refused) => add(&self.counters.refused, 1),
                     Err(AcceptError::Failed) => add(&self.counters.accept_errors, 1),
                 },
@@ -136,16 +148,44 @@ impl Port {
         self.open_connections.drain(self.transport.limits().drain).await;
     }
 
-    /// Runs the greeter in its own task, so that a slow peer does not delay other connections.
-    fn greet(&self, accepted: AcceptedConnection, greeter: Arc<dyn Greeter>) {
+    async fn close_revoked_connections(&self) -> Infallible {
+        if let Some(trust) = &self.trust {
+            let mut changes = trust.subscribe();
+            while changes.changed().await.is_ok() {
+                self.open_connections.close_revoked(trust);
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Serves a new connection. A lookup or a greeter runs in its own task, so that it does not delay other connections.
+    fn on_accepted(&self, accepted: AcceptedConnection, greeter: Option<Arc<dyn Greeter>>) {
+        let peer = accepted.stream.remote().ip();
+        let may_be_moved_server = |trust: &Arc<PortTrust>| {
+            !trust.requires_credentials() && !trust.admits(peer) && !self.transport.security.is_trusted_proxy(peer)
+        };
+        let awaited = self.trust.clone().filter(may_be_moved_server);
+        let stage = if greeter.is_some() { Stage::Frames } else { Stage::first(self.transport.limits()) };
+        if awaited.is_none() && greeter.is_none() {
+            return self.spawn_driver(accepted, stage);
+        }
         let port = self.clone();
         self.tasks.spawn(TaskKind::Connection, &self.owner, async move {
-            let greeted = tokio::select! {
-                greeted = greeter.greet(accepted) => greeted,
+            let prepare = async {
+                if let Some(trust) = &awaited {
+                    trust.await_lookup().await;
+                }
+                match &greeter {
+                    Some(greeter) => greeter.greet(accepted).await,
+                    None => Some(accepted),
+                }
+            };
+            let prepared = tokio::select! {
+                prepared = prepare => prepared,
                 () = port.tasks.cancelled() => None,
             };
-            let Some(accepted) = greeted else { return };
-            port.spawn_driver(accepted, Stage::Frames);
+            let Some(accepted) = prepared else { return };
+            port.spawn_driver(accepted, stage);
             if port.tasks.is_cancelled() {
                 // The listener may already have drained its connections for the shutdown, so this late one must be
                 // drained here.

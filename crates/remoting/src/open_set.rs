@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use mqcontainer_auth::trust::PortTrust;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Interval, MissedTickBehavior};
@@ -139,6 +140,15 @@ impl OpenConnections {
             // Free the capacity left over from a peak in connections.
             entries.shrink_to_fit();
             self.emptied.notify_waiters();
+        }
+    }
+
+    /// Closes the connections that `trust` has admitted and no longer does.
+    pub(super) fn close_revoked(&self, trust: &PortTrust) {
+        let connections = Vec::from_iter(self.entries.lock().values().map(|entry| entry.connection.clone()));
+        // The others may not have sent their PROXY header yet, so they must not get a verdict.
+        for connection in connections.iter().filter(|connection| connection.was_admitted()) {
+            connection.has_standing(trust);
         }
     }
 

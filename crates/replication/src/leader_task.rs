@@ -186,7 +186,7 @@ impl LeaderTask {
 
     fn on_accepted(self: &Arc<Self>, AcceptedConnection { stream, permit }: AcceptedConnection) {
         match self.accepts_hellos() {
-            true => self.spawn_session(permit, Arc::clone(self).serve_tcp(stream)),
+            true => self.spawn_session(permit, Arc::clone(self).serve_while_trusted(stream)),
             false => {
                 tracing::debug!(broker = %self.broker_label, remote = %stream.remote(), "a follower connected before this broker accepts followers")
             }
@@ -210,6 +210,14 @@ impl LeaderTask {
             }
             drop(permit);
         }));
+    }
+
+    async fn serve_while_trusted(self: Arc<Self>, stream: Stream) {
+        let remote = stream.remote();
+        tokio::select! {
+            () = Arc::clone(&self).serve_tcp(stream) => {}
+            () = self.security.revoked(remote) => {}
+        }
     }
 
     async fn serve_tcp(self: Arc<Self>, mut stream: Stream) {

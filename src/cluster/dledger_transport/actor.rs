@@ -312,6 +312,7 @@ impl TransportActor {
             accepts_preferences: remote.accepts_preferences,
             roster,
             events: self.events.clone(),
+            security: self.security.clone(),
         };
         let tasks = self.env.tasks.clone();
         let task = async move {

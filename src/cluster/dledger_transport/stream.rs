@@ -131,6 +131,7 @@ pub(super) struct StreamTask {
     /// This container's current roster, which is sent at the start and after each change.
     pub(super) roster: watch::Receiver<Arc<Roster>>,
     pub(super) events: Sender<Event>,
+    pub(super) security: LinkSecurity,
 }
 
 impl StreamTask {
@@ -138,10 +139,12 @@ impl StreamTask {
     pub(super) async fn run(self, stream: Stream) {
         let remote = stream.remote();
         let (reader, writer) = stream.into_split();
-        let StreamTask { id, greeting, envelopes, accepts_parcels, accepts_preferences, roster, events } = self;
+        let StreamTask { id, greeting, envelopes, accepts_parcels, accepts_preferences, roster, events, security } =
+            self;
         let result = tokio::select! {
             result = read_frames(reader, id, &events) => result,
             result = write_frames(writer, greeting, envelopes, accepts_parcels, accepts_preferences, roster) => result,
+            () = security.revoked(remote) => Err(CloseCause::Unwanted),
         };
         let Err(reason) = result;
         match reason {

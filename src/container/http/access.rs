@@ -2,14 +2,14 @@
 
 use std::net::IpAddr;
 
+use mqcontainer_auth::trust::PortTrust;
 use mqcontainer_auth::{Credentials, parse_basic_header};
 use mqcontainer_config::Security;
 
 /// The result of authenticating one request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum AuthOutcome {
-    /// The endpoint requires no credentials, the caller's address is exempt from authentication
-    /// (`http.unsigned_addresses`), or the credentials are valid.
+    /// The caller's address needs no credentials, or the credentials are valid.
     Admitted,
     /// The request has no `Authorization` header.
     MissingCredentials,
@@ -24,8 +24,8 @@ pub(super) fn needs_password(security: &Security, source: IpAddr) -> bool {
 }
 
 /// Authenticates a request from `source` with this `Authorization` header, which is empty if there is none.
-pub(super) fn authenticate(security: &Security, source: IpAddr, authorization: &str) -> AuthOutcome {
-    if !needs_password(security, source) {
+pub(super) fn authenticate(security: &Security, trust: &PortTrust, source: IpAddr, authorization: &str) -> AuthOutcome {
+    if trust.admits(source) {
         return AuthOutcome::Admitted;
     }
     if authorization.is_empty() {

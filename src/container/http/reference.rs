@@ -212,6 +212,7 @@ const INTRODUCTION: &str = "\
 A container serves these paths if its configuration has an `[http]` table. [Monitoring](../operations/monitoring.md)
 explains how to use them. The server accepts GET and HEAD. Other methods get status 405, and unknown paths get 404.
 
+A caller that is not [trusted](../deployment/network.md) gets 403, except on the probes.
 If the port [requires credentials](../security/ports.md#http), a request without valid ones gets 401. `/livez`,
 `/readyz` and `/servingz` stay open, but `/readyz` then returns only its status and one line. Otherwise, `/ui` and the
 paths below `/api` get 403 under an [unknown host name](../operations/status-page.md#access).

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use mqcontainer_auth::audit::{AuditRecord, AuditVerdict};
+use mqcontainer_auth::trust::{PortKind, PortTrust};
 use mqcontainer_broker::RaftStatus;
 use mqcontainer_config::{MetricsAddress, Role, Security};
 use mqcontainer_env::Env;
@@ -32,6 +33,7 @@ pub(crate) struct ContainerRoutes {
     /// Collects the metrics. It also provides the Controller and the audit log.
     pub(super) scraper: Scraper,
     security: Security,
+    trust: PortTrust,
     host_names: HostNames,
     api: Api,
     messages: Messages,
@@ -46,6 +48,7 @@ impl ContainerRoutes {
             registrar: scraper.registrar.clone(),
             env: scraper.env.clone(),
             security: scraper.config.security.clone(),
+            trust: scraper.access.port_trust(PortKind::Http),
             host_names: HostNames::new(&scraper.config, &mqcontainer_env::host_name()),
             messages: Messages::new(&scraper),
             has_been_ready: AtomicBool::new(false),
@@ -56,7 +59,7 @@ impl ContainerRoutes {
 
     /// Handles `/metrics` on a broker's own metrics port.
     pub(super) async fn metrics_of_port(&self, address: &MetricsAddress, request: HttpRequest<'_>) -> HttpResponse {
-        let auth_outcome = access::authenticate(&self.security, request.source, request.authorization);
+        let auth_outcome = access::authenticate(&self.security, &self.trust, request.source, request.authorization);
         if auth_outcome != AuthOutcome::Admitted {
             return self.respond_unauthenticated(request, auth_outcome);
         }
@@ -76,6 +79,10 @@ impl ContainerRoutes {
                     404 => (404, "no such broker\n"),
                     status => (status, "not ready; authenticate to see the reason\n"),
                 }
+            }
+            _ if !self.trust.requires_credentials() => {
+                let body = format!("{}\n", self.trust.refuse(request.source));
+                return HttpResponse { status: 403, content_type: HttpResponse::TEXT, body: body.into() };
             }
             handler => {
                 // An unknown path is left out of the audit record. The audit log merges only identical records, so a
@@ -223,7 +230,7 @@ impl ContainerRoutes {
 impl http::Routes for ContainerRoutes {
     fn handle<'a>(&'a self, request: HttpRequest<'a>) -> ResponseFuture<'a> {
         Box::pin(async move {
-            let auth_outcome = access::authenticate(&self.security, request.source, request.authorization);
+            let auth_outcome = access::authenticate(&self.security, &self.trust, request.source, request.authorization);
             if auth_outcome != AuthOutcome::Admitted {
                 return Some(self.respond_unauthenticated(request, auth_outcome));
             }

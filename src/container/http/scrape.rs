@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use mqcontainer_auth::trust::PortKind;
 use mqcontainer_broker::tables::metrics::snapshot::OVERFLOW_LABEL;
 use mqcontainer_broker::tables::metrics::stages::{BATCH_BOUNDS, NANOS_BOUNDS, StageMetrics};
 use mqcontainer_broker::{RaftStatus, ReplicaRole, ReplicaStatus, Snapshot};
@@ -254,6 +255,10 @@ impl Scraper {
         self.metrics.counter(&series::DNS_FAILURES, &[]).absolute(dns.failed_lookups);
         let refusals = transport.security.cluster_id().map_or(0, |id| id.refusals());
         self.metrics.counter(&series::CLUSTER_ID_REFUSALS, &[]).absolute(refusals);
+        for port in PortKind::ALL {
+            let refusals = self.access.trust().refusal_count(port);
+            self.metrics.counter(&series::UNTRUSTED_REFUSALS, &[port.label().into()]).absolute(refusals);
+        }
     }
 
     /// Records the traffic between the members of DLedger groups.

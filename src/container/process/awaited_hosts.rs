@@ -13,7 +13,6 @@ use mqcontainer_store::Phase;
 use tokio::sync::watch;
 
 use crate::container::controller::Controller;
-use crate::container::peer_names::configured_peers;
 use crate::container::{CONTAINER_OWNER, Container, State, Supervisor};
 
 /// The pause before each round of connection attempts. Hosts that start together are up before the first.
@@ -71,7 +70,7 @@ impl Start {
                 state => state.is_joining(),
             };
             if is_waiting {
-                peers.extend(configured_peers(&config));
+                peers.extend(config.named_servers());
                 peers.extend(config.listed_replicas.iter().cloned());
             }
         }

@@ -80,6 +80,10 @@ impl Run {
             tracing::warn!(change, "this change needs a new process; restart the container to apply it");
         }
         self.reloader.record_access_control(&file).await;
+        let peers = self.reloader.components.get().map(|components| Arc::clone(&components.peers));
+        if let Some(peers) = &peers {
+            peers.begin_reload(&file).await;
+        }
         for (step, shown) in plan.steps.iter().zip(&description.steps) {
             self.record(wire::State::Running, None);
             let result = self.run_step(step, &plan.steps[self.index..], &file).await;
@@ -101,6 +105,9 @@ impl Run {
                 }
             }
             self.index += 1;
+        }
+        if let Some(peers) = &peers {
+            peers.end_reload(&file).await;
         }
         self.reloader.shared.process_status.set_file(&file);
     }
@@ -143,6 +150,8 @@ impl Run {
         };
         if section == Section::Container {
             shared.registrar.set_name_servers(process.container.namesrv_addrs.clone()).await;
+        } else if let Some(components) = components.filter(|_| section == Section::Security) {
+            components.peers.set_trusted_networks(process.trusted_networks.clone().unwrap_or_default()).await;
         } else if let Some((quotas, proxy)) =
             components.and_then(|it| it.proxy_quotas.as_ref()).zip(process.proxy.as_ref())
         {

@@ -47,6 +47,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::admin::CurrentConfig;
 use super::controller::Controller;
+use super::known_peers::PeerDirectory;
 use super::masters::Masters;
 use super::shared::Shared;
 use super::supervisor::store_dirs::check_store_dirs;
@@ -127,6 +128,7 @@ impl Caller {
 pub(super) struct Components {
     pub controller: Option<Controller>,
     pub proxy_quotas: Option<Arc<Quotas>>,
+    pub peers: Arc<PeerDirectory>,
 }
 
 /// Plans and runs the reloads of one container.
@@ -337,6 +339,7 @@ impl Reloader {
         let host_env = Arc::clone(&self.host_env);
         let loaded = self.read_pool.run(move || process.load_again(&host_env)).await;
         let loaded = loaded.map_err(|error| Refusal::Invalid(error.to_string()))?.ok_or(Refusal::NoFile)?;
+        let loaded = loaded.and_then(|(file, warnings)| file.check_exposure().map(|()| (file, warnings)));
         loaded.map_err(|errors| Refusal::Invalid(errors.to_string().replace('\n', "; ")))
     }
 

@@ -370,6 +370,11 @@ impl Supervisor {
         self.table.lock().brokers.get(identity).map(|entry| entry.lifecycle.last_config())
     }
 
+    /// Returns [`Supervisor::last_config`] of every broker.
+    pub(super) fn last_configs(&self) -> Vec<Arc<mqcontainer_config::Broker>> {
+        self.table.lock().brokers.values().map(|entry| entry.lifecycle.last_config()).collect()
+    }
+
     /// Adds a broker to `table` and spawns its lifecycle task.
     fn spawn_broker(
         &self,
@@ -378,11 +383,6 @@ impl Supervisor {
         policy: FirstFailurePolicy,
         store_roots: Arc<StoreRoots>,
     ) -> LifecycleHandle {
-        if broker.access.is_enabled() {
-            // Access control relies on client addresses, so untrusted peers must not set theirs with a PROXY protocol
-            // header.
-            self.shared.port_table.transport().security.restrict_proxy_headers(&self.config.security.trusted_proxies);
-        }
         broker.limits.open_files = self.allocate_resources(self.config.brokers.len().max(table.brokers.len() + 1));
         let config = Arc::new(broker);
         let lifecycle = LifecycleHandle::spawn(&self.shared, &config, policy, store_roots);

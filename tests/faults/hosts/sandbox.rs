@@ -14,7 +14,7 @@ use crate::support::namespaces::{mount_passwd, run_isolated, run_script};
 use crate::support::network::Network;
 use crate::support::process::Process;
 use crate::support::shell::Exited;
-use crate::support::{TestClient, TestResult, until};
+use crate::support::{TRUSTED_NETWORKS, TestClient, TestResult, until};
 
 const BROKER: &str = "[[broker]]\nbrokerName = \"b\"\nlistenPort = 10911\n";
 
@@ -191,21 +191,13 @@ fn a_time_zone_that_is_not_installed_is_reported() -> TestResult<()> {
 }
 
 #[test]
-fn a_start_beyond_loopback_without_authentication_warns() -> TestResult<()> {
+fn a_java_command_for_other_machines_needs_trusted_networks() -> TestResult<()> {
     in_sandbox(async |dir| {
-        let warns = |arguments: &str, banner: &str| -> TestResult<bool> {
-            let mut command = shell(dir, &format!("exec \"$MQ\" {arguments} 2>stderr.log"));
-            Process::start_until_output(command.env("RUST_LOG", "warn"), banner)?.0.stop()?;
-            Ok(fs::read_to_string(dir.join("stderr.log"))?.contains("run \"mqcontainer secure\""))
-        };
-        assert!(warns("", " brokers serve after ")?);
-
-        fs::write(dir.join("b.conf"), "brokerName=java\nmappedFileSizeCommitLog=16777216\n")?;
-        assert!(warns("mqbroker -c b.conf", "boot success")?);
-
-        let on_loopback = format!("[container]\nbindAddress = \"127.0.0.1\"\n[namesrv]\n{DEFAULTS}{BROKER}");
-        fs::write(dir.join("container.toml"), on_loopback)?;
-        assert!(!warns("", " brokers serve after ")?);
-        Ok(())
+        let _interface = Network::create(0, 0)?;
+        fs::write(dir.join("b.conf"), "brokerName=java\nbrokerIP1=198.18.0.1\nmappedFileSizeCommitLog=16777216\n")?;
+        let mut mqbroker = shell(dir, "exec \"$MQ\" mqbroker -c b.conf");
+        Exited::run(mqbroker.env_remove(TRUSTED_NETWORKS), b"").expect(1, TRUSTED_NETWORKS);
+        let mut mqbroker = shell(dir, "exec \"$MQ\" mqbroker -c b.conf");
+        Process::start_until_output(mqbroker.env(TRUSTED_NETWORKS, "198.18.0.0/24,fd00::/8"), "boot success")?.0.stop()
     })
 }

@@ -59,7 +59,8 @@ async fn response_to(source: &str, port: u16, hello: &[u8]) -> TestResult<Vec<u8
 async fn authenticates(security: &str, port: u16) -> TestResult<bool> {
     let text = format!("[namesrv]\n{security}{REQUIRE_CREDENTIALS}");
     let (config, _) = Config::load(Path::new("container.toml"), text.as_bytes(), &crate::support::host_env())?;
-    let links = LinkSecurity::new(&crate::support::environment(&config)?, &config.security, None, None);
+    let trust = mqcontainer_auth::trust::Trust::new(String::new());
+    let links = LinkSecurity::new(&crate::support::environment(&config)?, &config.security, &trust, None, None);
     Ok(links
         .secure_outgoing(LinkKind::Replication, &loopback_address(port), Stream::connect(loopback_address(port)).await?)
         .await

@@ -74,7 +74,6 @@ async fn the_printed_settings_close_a_container() -> TestResult<()> {
         assert_eq!(checked.code, 0, "{checked:?}");
         checked
     };
-    assert_eq!(check(&open_config).stderr.matches("run \"mqcontainer secure\"").count(), 2);
     let closed = check(&closed_config);
     assert_eq!(closed.stderr, "");
     let summary = closed.stdout;

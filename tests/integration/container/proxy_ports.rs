@@ -169,7 +169,8 @@ async fn an_unusable_private_key_fails_startup_and_is_named_in_the_error() -> Te
 async fn long_frames_pass_tls_behind_a_load_balancer() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let certificate = TestCertificate::new(dir.path())?;
-    let proxy = ProxyFixture::start(&certificate.config_lines).await?;
+    let settings = format!("{}\n[security]\ntrusted_proxies = '127.0.0.1'", certificate.config_lines);
+    let proxy = ProxyFixture::start(&settings).await?;
     let mut socket = TcpStream::connect(&proxy.remoting).await?;
     // A load balancer reports the client's address in a PROXY protocol header.
     socket.write_all(b"PROXY TCP4 127.0.0.77 127.0.0.1 4711 8080\r\n").await?;

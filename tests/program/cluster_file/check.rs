@@ -1,6 +1,8 @@
 //! What `check` says about the hosts together. It contacts none of these addresses.
 
 use super::run_with_file;
+use crate::support::TRUSTED_NETWORKS;
+use crate::support::cluster::{Cluster, Mode};
 
 const FILE: &str = "[hosts]
 a = { id = 0, address = '198.18.0.1' }
@@ -13,11 +15,11 @@ brokerName = 'events'
 enableDLegerCommitLog = true
 ";
 
-/// Returns the warnings of a valid file, except those about open ports and the machine's time zone.
+/// Returns the warnings of a valid file, except that about the machine's time zone.
 fn warnings(text: &str) -> Vec<String> {
     let exited = run_with_file(text, "check", &[("OWN_IP", "198.18.0.1"), ("TZ", "UTC")]);
     assert_eq!(exited.code, 0, "{exited:#?}");
-    let lines = exited.stderr.lines().filter(|line| line.starts_with("warning") && !line.contains("beyond loopback"));
+    let lines = exited.stderr.lines().filter(|line| line.starts_with("warning"));
     lines.map(str::to_owned).collect()
 }
 
@@ -60,6 +62,25 @@ fn values_that_differ_between_the_hosts_give_no_warning() {
         assert_eq!(warnings(&format!("{FILE}{lines}")), [""; 0], "{lines}");
     }
     assert_eq!(warnings(&FILE.replace("198.18.", "127.0.")), [""; 0]);
+}
+
+#[test]
+fn a_file_for_other_machines_must_say_who_may_connect() {
+    let unset = [(TRUSTED_NETWORKS, "")];
+    for line in ["check", "check --host a", "run --host a"] {
+        let refused = run_with_file(FILE, line, &unset);
+        assert!(refused.stderr.contains("mqcontainer secure"), "{refused:#?}");
+        refused.expect(1, "trusted_networks");
+    }
+    run_with_file(&format!("{FILE}[security]\ntrusted_networks = []"), "check", &unset).ok();
+}
+
+#[test]
+fn a_rolling_restart_stops_at_a_file_that_would_refuse_its_clients() {
+    let cluster = Cluster::builder(Mode::MasterSlave).hosts(1).start();
+    cluster.edit("container.bindAddress = '0.0.0.0'\ndefaults.brokerIP1 = '198.18.0.1'");
+    cluster.shell().run("reload --all --restart --yes").expect(2, "trusted_networks");
+    cluster.await_health(1);
 }
 
 #[test]

@@ -5,9 +5,9 @@ mod commands;
 mod secured_stores;
 mod security_scripts;
 
-use crate::support::paths;
 use crate::support::process::isolated;
 use crate::support::shell::Exited;
+use crate::support::{TRUSTED_NETWORKS, paths};
 
 /// Runs a command with a file that has this `text`, on a machine with these environment `variables`.
 fn run_with_file(text: &str, line: &str, variables: &[(&str, &str)]) -> Exited {
@@ -15,5 +15,6 @@ fn run_with_file(text: &str, line: &str, variables: &[(&str, &str)]) -> Exited {
     std::fs::write(dir.path().join("cluster.toml"), text).unwrap();
     let mut command = isolated(paths::program());
     command.args(line.split(' ')).args(["-c", "cluster.toml"]).current_dir(dir.path());
-    Exited::run(command.env("HOSTNAME", "operator").envs(variables.iter().copied()), b"")
+    command.env("HOSTNAME", "operator").env(TRUSTED_NETWORKS, "198.18.0.0/24");
+    Exited::run(command.envs(variables.iter().copied()), b"")
 }

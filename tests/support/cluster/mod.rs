@@ -16,10 +16,11 @@ pub use self::builder::{ClusterBuilder, Mode};
 pub use self::config_file::ConfigFile;
 pub use self::host::Host;
 use crate::name_service::NameService;
+use crate::namespaces::is_isolated;
 use crate::network::{self, Network};
 use crate::process::isolated;
 use crate::shell::Shell;
-use crate::{NO_FAST_FAILURE, NO_IDLE_TIMEOUT, configuration, free_port, host_disk, paths};
+use crate::{NO_FAST_FAILURE, NO_IDLE_TIMEOUT, TRUSTED_NETWORKS, configuration, free_port, host_disk, paths};
 
 /// With DLedger's default timeout, a busy machine causes elections.
 pub const LONG_ELECTION_TIMEOUT: &str = "raft.election_timeout_millis = '3000;4000'\n";
@@ -223,5 +224,7 @@ impl Cluster {
 fn command(mut command: Command, file: &ConfigFile) -> Command {
     // The real name of this machine might select a host.
     command.arg("-c").arg(file.path()).env("HOSTNAME", "operator").current_dir(file.path().parent().unwrap());
+    // The hosts must admit each other because the file names them.
+    command.envs(is_isolated().then_some((TRUSTED_NETWORKS, network::TEST_ADDRESS)));
     command
 }

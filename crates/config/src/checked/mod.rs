@@ -63,6 +63,9 @@ pub struct Config {
     pub controller: Option<Controller>,
     /// `[security]`.
     pub security: Security,
+    /// `trusted_networks` of `[security]`, or `None` if neither that key nor its variable is set.
+    #[doc(hidden)]
+    pub trusted_networks: Option<mqcontainer_auth::AddressList>,
     /// `[tls]`.
     pub tls: super::Tls,
     /// `[archive]`. Each [`Broker`] has a copy.
@@ -76,6 +79,8 @@ pub struct Config {
     /// All hosts of a cluster file, sorted by id.
     #[doc(hidden)]
     pub listed_hosts: Vec<mqcontainer_protocol::body::hosts::ListedHost>,
+    /// The `brokerIP1` and `brokerIP2` that a cluster file gives the replicas on the other hosts.
+    pub(crate) replica_hosts: std::collections::BTreeSet<String>,
     /// The locations at which the brokers are declared, used to advise operators who add or remove a broker.
     pub(crate) declarations: BrokerDeclarations,
     /// `[defaults]`, kept for brokers that are added at run time.
@@ -87,18 +92,6 @@ pub struct Config {
 }
 
 impl Config {
-    /// Returns whether only `trusted_proxies` may send headers of HAProxy's PROXY protocol, which state the client's
-    /// address. The restriction applies if `trusted_proxies` is not empty. It also applies if any port has access
-    /// control, because a forged header would defeat every rule that depends on the client's address.
-    pub fn restricts_proxy_headers(&self) -> bool {
-        let Security { namesrv, controller, admin, ha, raft, http, trusted_proxies, .. } = &self.security;
-        let requires_credentials = |port: &PortAccess| port.requires_credentials;
-        !trusted_proxies.is_empty()
-            || [namesrv, controller, admin, ha, raft, http].into_iter().any(requires_credentials)
-            || self.brokers.iter().any(|broker| broker.access.is_enabled())
-            || self.proxy.as_ref().is_some_and(|proxy| proxy.access.is_enabled())
-    }
-
     /// Returns whether the brokers register only with the embedded NameServer, which starts together with them. Also
     /// returns true if no NameServer address is configured.
     #[must_use]

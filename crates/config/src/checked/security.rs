@@ -1,5 +1,6 @@
 //! Options of `[security]`. A field's comment begins with the configuration key that sets it.
 
+use mqcontainer_auth::trust::{PortKind, PortRule, PortTrust, Trust};
 use mqcontainer_auth::{AddressList, Credentials, Secret};
 
 use super::access::BrokerAccess;
@@ -7,7 +8,7 @@ use super::container::LogFile;
 use crate::values::Values;
 
 /// `[security]`: the container's credentials, and access to the ports that belong to no broker. The default has no
-/// credentials and leaves every port open.
+/// credentials and requires none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Security {
@@ -36,7 +37,7 @@ pub struct Security {
     pub http_user: Option<Credentials>,
     /// `http.user` and `http.alternate_password`: accepted like `http_user`.
     pub alternate_http_user: Option<Credentials>,
-    /// `trusted_proxies`: the peers that may act on behalf of a client when access control is on. They may report the
+    /// `trusted_proxies`: the peers that may act on behalf of a client. They may report the
     /// client's address in a header of HAProxy's PROXY protocol, or forward the client's identity.
     pub trusted_proxies: AddressList,
     /// `audit`: the audit log's file, or `None` to write audit records to the ordinary log.
@@ -56,6 +57,22 @@ pub struct PortAccess {
 }
 
 impl Security {
+    /// Returns `trust` as it applies to a kind of port. Brokers and the Proxy consult it only if they have no users.
+    #[doc(hidden)]
+    pub fn port_trust(&self, trust: &Trust, kind: PortKind) -> PortTrust {
+        let access = match kind {
+            PortKind::Broker | PortKind::Proxy => &PortAccess::default(),
+            PortKind::NameServer => &self.namesrv,
+            PortKind::Controller => &self.controller,
+            PortKind::Admin => &self.admin,
+            PortKind::Ha => &self.ha,
+            PortKind::Raft => &self.raft,
+            PortKind::Http => &self.http,
+        };
+        let PortAccess { requires_credentials, unsigned_addresses } = access.clone();
+        trust.port(kind, PortRule { requires_credentials, unsigned_addresses })
+    }
+
     /// Returns the credentials that identify a container of this cluster: the current pair, then the alternate one.
     pub fn accepted_credentials(&self) -> impl Iterator<Item = &Credentials> {
         self.credentials.iter().chain(&self.alternate_credentials)

@@ -57,6 +57,8 @@ pub(super) struct Group {
     listings: Vec<ListedReplica>,
     /// The address under which each of `replicas` registers.
     advertised_addresses: Vec<String>,
+    /// The `brokerIP1` and `brokerIP2` of each of `replicas`, if they are set.
+    written_hosts: Vec<Vec<String>>,
     location: SourceLocation,
 }
 
@@ -111,6 +113,11 @@ impl Replica {
     fn advertised_address(&self) -> String {
         let Some(address) = self.value("brokerIP1", &mut Errors::default()) else { return self.endpoint() };
         Host { address: address.to_string(), ..self.placed.host.clone() }.endpoint(self.port())
+    }
+
+    fn written_hosts(&self) -> Vec<String> {
+        let values = ["brokerIP1", "brokerIP2"].map(|key| self.value(key, &mut Errors::default()));
+        values.iter().flatten().map(Value::to_string).collect()
     }
 
     fn port(&self) -> u16 {
@@ -196,14 +203,31 @@ impl Group {
         };
         let listings = replicas.iter().map(|replica| replica.listing(mode)).collect();
         let advertised_addresses = replicas.iter().map(Replica::advertised_address).collect();
+        let written_hosts = replicas.iter().map(Replica::written_hosts).collect();
         let replicas = replicas.into_iter().map(|replica| replica.placed).collect();
-        Some(Group { name, mode, has_implied_mode, master, replicas, listings, advertised_addresses, location })
+        Some(Group {
+            name,
+            mode,
+            has_implied_mode,
+            master,
+            replicas,
+            listings,
+            advertised_addresses,
+            written_hosts,
+            location,
+        })
     }
 
     /// Returns the replicas on the other hosts.
     pub(super) fn listings_except(&self, host: &Host) -> Vec<ListedReplica> {
         let others = self.replicas.iter().zip(&self.listings).filter(|(replica, _)| replica.host != *host);
         others.map(|(_, listing)| listing.clone()).collect()
+    }
+
+    /// Returns the hosts under which the replicas on the other hosts are reached, besides those in `[hosts]`.
+    pub(super) fn replica_hosts_except(&self, host: &Host) -> Vec<String> {
+        let others = self.replicas.iter().zip(&self.written_hosts).filter(|(replica, _)| replica.host != *host);
+        others.flat_map(|(_, hosts)| hosts.clone()).collect()
     }
 
     pub(super) fn advertised_address_on(&self, host: &Host) -> Option<&String> {

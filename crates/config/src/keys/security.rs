@@ -13,6 +13,13 @@ const fn require_credentials_key(name: &'static str, doc: &'static str) -> Key {
 
 pub(super) const KEYS: &[Key] = &[
     Key::with_derived_default(
+        "trusted_networks",
+        Kind::Networks,
+        "the MQCONTAINER_TRUSTED_NETWORKS environment variable",
+        "The networks that may use the ports which require no credentials, besides this machine and the servers that \
+         the file names. A reload applies a change.",
+    ),
+    Key::with_derived_default(
         "directory",
         Kind::Path,
         "none",
@@ -106,8 +113,7 @@ pub(super) const KEYS: &[Key] = &[
         "trusted_proxies",
         Kind::Networks,
         "",
-        "Load balancers and gateways that may report a client's address, in a PROXY protocol header or a gRPC header. \
-         If the list is empty and no port has access control, any peer may send a PROXY protocol header.",
+        "Load balancers and gateways that may report a client's address, in a PROXY protocol header or a gRPC header.",
     ),
     Key::with_derived_default(
         "audit.file",

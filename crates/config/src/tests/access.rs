@@ -227,57 +227,12 @@ fn a_quota_has_a_default_rate_and_per_topic_overrides() {
 }
 
 #[test]
-fn authentication_in_a_container_file_does_not_hide_the_warning_about_an_unprotected_broker() {
-    let host_env = fake_host(&[("a.conf", "brokerName=a\n")], &[]);
+fn authentication_in_a_container_file_gives_its_brokers_no_users() {
+    let host_env = fake_host(&[("a.conf", "brokerName=a\nbrokerIP1=10.0.0.7\n")], &[]);
     let text = b"brokerConfigPaths=a.conf\nauthenticationEnabled=true\n";
-    let (config, mut warnings) = Config::load(Path::new("x.conf"), text, &host_env).unwrap();
-    config.warn_unauthenticated_ports(&mut warnings);
+    let (config, warnings) = Config::load(Path::new("x.conf"), text, &host_env).unwrap();
+    let error = config.check_exposure().unwrap_err().to_string();
+    assert!(error.starts_with("a.conf:2: this server is meant for other machines"), "{error}");
     let lines = diagnostic_lines(Ok((config, warnings))).join("\n");
     assert!(lines.contains("x.conf:2: authenticationEnabled: has no effect in a container's file"), "{lines}");
-    assert!(lines.contains("a.conf:1: authenticationEnabled: not set although the port listens"), "{lines}");
-}
-
-#[test]
-fn unauthenticated_ports_cause_warnings_unless_bound_to_loopback() {
-    let warned_keys = |text: &str| {
-        let (config, mut warnings) = load(text, &test_host()).unwrap();
-        config.warn_unauthenticated_ports(&mut warnings);
-        warnings.0.into_iter().map(|warning| warning.key).collect::<Vec<_>>()
-    };
-    // The default bind address is not loopback.
-    let unprotected = format!("[namesrv]\n[http]\n{BROKER}");
-    assert_eq!(
-        warned_keys(&unprotected),
-        ["authenticationEnabled", "require_credentials of [security] (namesrv, admin, ha)"]
-    );
-    let protected = format!(
-        "{unprotected}authenticationEnabled = true\nauthorizationEnabled = true\n{CREDENTIALS}require_credentials = true\n"
-    );
-    assert_eq!(warned_keys(&protected), [""; 0]);
-    assert_eq!(
-        warned_keys(&format!("{protected}ha.require_credentials = false")),
-        ["require_credentials of [security] (ha)"]
-    );
-    assert_eq!(
-        warned_keys(&format!("{protected}namesrv.require_credentials = false")),
-        ["namesrv.require_credentials of [security]", "require_credentials of [security] (namesrv)"]
-    );
-    assert_eq!(warned_keys(&format!("{protected}[proxy]")), ["authenticationEnabled"]);
-    assert_eq!(warned_keys(&format!("[container]\nbindAddress = \"::1\"\n{unprotected}brokerIP1 = \"::1\"")), [""; 0]);
-}
-
-#[test]
-fn an_unauthenticated_raft_port_causes_a_warning_unless_container_and_controller_bind_to_loopback() {
-    let warns_about_raft = |container_bind: &str, controller_bind: &str| {
-        let text = format!(
-            "[container]\nbindAddress = {container_bind:?}\n[controller]\nbindAddress = {controller_bind:?}\n\
-             {BROKER}enableDLegerCommitLog = true\ndLegerPeers = \"n0-127.0.0.1:40911\"\ndLegerSelfId = \"n0\"\n"
-        );
-        let (config, mut warnings) = load(&text, &test_host()).unwrap();
-        config.warn_unauthenticated_ports(&mut warnings);
-        warnings.0.iter().any(|warning| warning.key.starts_with("require_credentials") && warning.key.contains("raft"))
-    };
-    assert!(warns_about_raft("127.0.0.1", "0.0.0.0"));
-    assert!(warns_about_raft("0.0.0.0", "127.0.0.1"));
-    assert!(!warns_about_raft("127.0.0.1", "127.0.0.1"));
 }

@@ -409,8 +409,7 @@ fn a_broker_is_added_from_a_file_and_checked_against_the_running_ones() {
     let (config, _) = load(text, &host_env).expect("a valid configuration");
     let (new, warnings) =
         config.broker_from_conf(Path::new("broker-b.conf"), &host_env).expect("a valid configuration");
-    assert_eq!((new.requests.region_id.as_str(), warnings.0.len()), ("r", 4));
-    assert_eq!(warnings.0[3].key, "authenticationEnabled", "an exposed broker without authentication gets a warning");
+    assert_eq!((new.requests.region_id.as_str(), warnings.0.len()), ("r", 3));
     // A broker's neighbours are the other brokers in its container.
     let clashes = config.check_neighbours(&config.brokers, &new).expect_err("a port and a directory collide");
     assert_eq!(

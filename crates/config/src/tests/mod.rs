@@ -17,6 +17,7 @@ mod name_servers;
 mod proxy;
 mod standby;
 mod tls;
+mod trusted_networks;
 mod typed_forms;
 mod updates;
 mod variables;

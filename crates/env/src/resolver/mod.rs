@@ -183,6 +183,22 @@ impl Resolver {
         }
     }
 
+    /// Returns the last known addresses of `address` (`host:port`) without a lookup, or none if both the name and the
+    /// server are gone.
+    #[doc(hidden)]
+    pub fn known_addresses(&self, address: &str) -> Vec<IpAddr> {
+        match Target::parse(address) {
+            Ok(Target::Ip(address)) => vec![address.ip()],
+            Ok(Target::Name { host, port }) => {
+                let state = self.state.lock();
+                let name = state.names.get(host).map(watch::Sender::borrow);
+                let name = name.filter(|name| !name.is_gone(self.clock.monotonic(), port));
+                name.iter().flat_map(|name| name.addresses()).map(SocketAddr::ip).collect()
+            }
+            Err(_) => Vec::new(),
+        }
+    }
+
     /// Returns whether `address` (`host:port`) has a name for which no address is known.
     pub fn is_unresolved(&self, address: &str) -> bool {
         let Ok(Target::Name { host, .. }) = Target::parse(address) else { return false };

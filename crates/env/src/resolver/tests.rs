@@ -174,6 +174,19 @@ async fn a_lost_port_of_a_deleted_name_is_left_alone_until_the_name_returns() {
 }
 
 #[tokio::test]
+async fn all_addresses_of_a_name_stay_known_until_both_it_and_its_server_are_gone() {
+    let fixture = Fixture::with_known_peer().await;
+    fixture.look_up(Ok(vec![address(1), address(2)])).await;
+    for answer in [outage(), denial()] {
+        fixture.look_up(answer).await;
+        assert_eq!(fixture.resolver.known_addresses("peer:80"), [1, 2].map(|host| address(host).ip()));
+    }
+    fixture.refusal().await;
+    fixture.advance(SECOND);
+    assert!(fixture.resolver.known_addresses("peer:80").is_empty());
+}
+
+#[tokio::test]
 async fn a_lost_port_is_still_tried_while_dns_does_not_answer() {
     let fixture = Fixture::with_known_peer().await;
     fixture.refusal().await;

@@ -1,4 +1,4 @@
-//! The guard, which checks every request on a port with access control or quotas before the service receives it.
+//! The guard, which checks every request on a port before the service receives it.
 //!
 //! A session holds the guard's state for one connection. A long poll or a client registration stays active after its
 //! request was checked, so the session remembers the rights that the request needed (its *grants*). If such a right is
@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mqcontainer_auth::audit::{AuditRecord, AuditVerdict, truncate_text};
+use mqcontainer_auth::trust::{Origin, PortTrust};
 use mqcontainer_auth::{
-    ACCESS_KEY_FIELD, AuthenticationError, RecordActions, RecordRights, WaitingRead, mark_record_refusal,
+    ACCESS_KEY_FIELD, AuthenticationError, RecordActions, RecordRights, Signature, WaitingRead, mark_record_refusal,
     require_topic_match, take_record_refusal,
 };
 use mqcontainer_observe::catalogue as series;
@@ -22,9 +23,9 @@ use mqcontainer_protocol::requests::Port;
 use mqcontainer_remoting::{Connection, PendingReservation, ReplySlot, Request, Service};
 
 use super::broker_policy::{Allowed, BrokerPolicy, Rules};
-use super::decision::{Caller, Denial, DenialCause};
+use super::decision::{Caller, Denial, DenialCause, verify_container_signature};
 use super::request_kind::{self, RequestKind};
-use super::server_policy::ServerPolicy;
+use super::server_policy::{ServerPolicy, is_route_query};
 use super::session::{Session, Sessions};
 use super::{AuditLog, PendingCharge, explain};
 use crate::{Admission, not_supported};
@@ -41,6 +42,7 @@ pub(super) enum Policy {
 /// The access control of one broker, NameServer, Controller or container, shared by all its remoting ports.
 pub struct Guard {
     policy: Policy,
+    trust: PortTrust,
     sessions: Sessions,
     refusals_by_cause: [AtomicU64; DenialCause::ALL.len()],
 }
@@ -56,9 +58,9 @@ struct AllowedRequest {
 }
 
 impl Guard {
-    pub(super) fn new(owner: &str, policy: Policy, audit: &AuditLog) -> Guard {
+    pub(super) fn new(owner: &str, policy: Policy, trust: PortTrust, audit: &AuditLog) -> Guard {
         let broker = if let Policy::Broker(broker) = &policy { Some(Arc::clone(broker)) } else { None };
-        Guard { policy, sessions: Sessions::new(owner, audit, broker), refusals_by_cause: Default::default() }
+        Guard { policy, trust, sessions: Sessions::new(owner, audit, broker), refusals_by_cause: Default::default() }
     }
 
     /// Returns the name of the guarded component, as in logs.
@@ -75,7 +77,7 @@ impl Guard {
 
     /// Adds the guard's counters to a `/metrics` response.
     pub fn add_metrics(&self, out: &mut Exposition, owner: &OwnerLabels) {
-        if self.broker_policy().is_some_and(|broker| !broker.config().is_enabled() && !broker.quotas().is_limited()) {
+        if !self.requires_credentials() && !self.broker_policy().is_some_and(|broker| broker.quotas().is_limited()) {
             return;
         }
         let sample = |counter: &AtomicU64| to_sample(counter.load(Ordering::Relaxed));
@@ -105,6 +107,15 @@ impl Guard {
         &self.sessions
     }
 
+    /// Returns the trust by which the guard judges connections, unless the port belongs to a broker with users.
+    pub(crate) fn trust(&self) -> Option<&PortTrust> {
+        self.broker_policy().is_none_or(|broker| !broker.config().is_enabled()).then_some(&self.trust)
+    }
+
+    fn requires_credentials(&self) -> bool {
+        self.trust().is_none_or(PortTrust::requires_credentials)
+    }
+
     fn port(&self) -> Port {
         match &self.policy {
             Policy::Broker(_) => Port::Broker,
@@ -117,8 +128,11 @@ impl Guard {
     /// request that must not reach the service: a refusal, or the guard's own response to EXPLAIN_ACCESS.
     fn check(self: &Arc<Self>, request: &mut Request) -> Result<(), Box<Command>> {
         let Request { command, reply, connection } = request;
-        if let Some(broker) = self.broker_policy().filter(|broker| !broker.config().is_enabled()) {
-            if let Some(charge) = broker.quotas().admit(None, None, command)? {
+        if !self.requires_credentials() {
+            self.refuse_if_stranger(command, connection)?;
+            if let Some(broker) = self.broker_policy()
+                && let Some(charge) = broker.quotas().admit(None, None, command)?
+            {
                 reply.filter_response(move |response| charge_response(Some(charge), response));
             }
             return Ok(());
@@ -189,6 +203,39 @@ impl Guard {
         Ok(())
     }
 
+    /// Checks a request on a port that requires no credentials.
+    fn refuse_if_stranger(&self, command: &Command, connection: &Connection) -> Result<(), Box<Command>> {
+        // A Proxy or replica in this process has judged its client itself, perhaps by credentials.
+        let stranger = match forwarded::caller(command) {
+            _ if !connection.is_in_process() && !connection.has_standing(&self.trust) => connection.origin(),
+            Some(caller) if !self.trust.admits(caller) => Origin::from(caller),
+            _ => return Ok(()),
+        };
+        let is_public = is_route_query(self.port(), command) && self.trust.has_public_routes();
+        if is_public || self.has_container_signature(command, connection) {
+            return Ok(());
+        }
+        Err(Box::new(to_response(*Denial::new(DenialCause::Unauthenticated, self.trust.refuse(stranger)))))
+    }
+
+    fn has_container_signature(&self, command: &Command, connection: &Connection) -> bool {
+        let security = match &self.policy {
+            Policy::Broker(broker) => &broker.security,
+            Policy::Server(server) => &server.security,
+        };
+        let Ok(signature) = Signature::from_command(command) else { return false };
+        let session = self.sessions.get(connection);
+        if session.has_too_many_wrong_signatures() {
+            return false;
+        }
+        let Some(verified) = verify_container_signature(security, &signature) else { return false };
+        match verified {
+            Ok(()) => session.on_valid_signature(),
+            Err(_) => session.on_wrong_signature(connection),
+        }
+        verified.is_ok()
+    }
+
     /// Applies the policy to a request, and records in the session whether its signature was valid or wrong.
     fn decide(
         &self,
@@ -205,7 +252,7 @@ impl Guard {
         let decision = match &self.policy {
             Policy::Broker(broker) => decide_for_broker(broker, kind, command, connection, session),
             Policy::Server(server) => {
-                let caller = server.decide(command, connection.remote().ip());
+                let caller = server.decide(command, connection.has_standing(&self.trust));
                 caller.map(|caller| AllowedRequest {
                     caller,
                     kind,

@@ -9,11 +9,11 @@
 //! ```
 //!
 //! A guard checks every request on its ports. It runs in the connection's task, so a refused request counts against no
-//! admission limit and never enters a broker's mailbox. A broker always has a guard, because a reload can give it
-//! quotas. Other ports have one only if they require credentials.
+//! admission limit and never enters a broker's mailbox. If a port requires no credentials, its guard
+//! refuses strangers (`mqcontainer_auth::trust`).
 //!
 //! Invariants:
-//! - An in-process connection is checked like a socket connection.
+//! - On a port that requires credentials, an in-process connection is checked like a socket connection.
 //! - Behind a guard that authenticates, a request has an `AccessKey` field only if its signature was verified.
 //! - Once new rules are published, a client receives no data that the rules forbid. This includes responses to long
 //!   polls that began earlier, and requests that the broker sends to the client.
@@ -23,8 +23,9 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use mqcontainer_auth::trust::{PortKind, PortTrust, Trust};
 use mqcontainer_auth::{Credentials, SharedAccessTable};
-use mqcontainer_config::{LogFile, PortAccess, Security};
+use mqcontainer_config::{LogFile, Security, access_remedies};
 use mqcontainer_env::{Env, RotatedFile, TaskKind, Tasks};
 use mqcontainer_protocol::ids::BrokerIdentity;
 use mqcontainer_protocol::requests::Port;
@@ -64,6 +65,7 @@ type ProxyRemoteCredentials = Arc<Mutex<Option<Arc<Credentials>>>>;
 #[derive(Clone)]
 pub struct Access {
     security: Arc<Security>,
+    trust: Trust,
     audit: AuditLog,
     guards: GuardRegistry,
     local_brokers: LocalBrokers,
@@ -147,6 +149,7 @@ impl Access {
         let audit = AuditLog::start(file, env)?;
         Ok(Access {
             security: Arc::new(security.clone()),
+            trust: Trust::new(access_remedies()),
             audit,
             guards: GuardRegistry::default(),
             local_brokers: LocalBrokers::default(),
@@ -159,6 +162,18 @@ impl Access {
     #[must_use]
     pub fn security(&self) -> &Arc<Security> {
         &self.security
+    }
+
+    /// Returns the peers that need no credentials. It knows only loopback until the container publishes others.
+    #[must_use]
+    pub fn trust(&self) -> &Trust {
+        &self.trust
+    }
+
+    /// Returns that trust as it applies to a kind of port.
+    #[must_use]
+    pub fn port_trust(&self, kind: PortKind) -> PortTrust {
+        self.security.port_trust(&self.trust, kind)
     }
 
     /// Returns the running brokers of this container.
@@ -195,13 +210,11 @@ impl Access {
         self.guards.newest_of(identity)
     }
 
-    /// Creates the guard of the NameServer, the Controller or the container's admin ports, if the port requires
-    /// credentials. `owner` is that service's name in logs.
-    pub fn create_server_guard(&self, port: Port, owner: &str, access: &PortAccess) -> Option<RegisteredGuard> {
-        access.requires_credentials.then(|| {
-            let policy = ServerPolicy::new(port, access, &self.security, &self.guards);
-            self.register(Guard::new(owner, Policy::Server(policy), &self.audit), &self.env.tasks)
-        })
+    /// Creates the guard of the NameServer, the Controller or the container's admin ports. `owner` is that service's
+    /// name in logs.
+    pub fn create_server_guard(&self, port: Port, kind: PortKind, owner: &str) -> RegisteredGuard {
+        let policy = Policy::Server(ServerPolicy::new(port, &self.security, &self.guards));
+        self.register(Guard::new(owner, policy, self.port_trust(kind), &self.audit), &self.env.tasks)
     }
 
     /// Creates the guard of a broker. With ACL 2.0, the guard rejects the users in the broker's user table until
@@ -224,7 +237,9 @@ impl Access {
             }
             false => None,
         };
-        let registered = self.register(Guard::new(owner, Policy::Broker(Arc::clone(&policy)), &self.audit), &env.tasks);
+        let guard =
+            Guard::new(owner, Policy::Broker(Arc::clone(&policy)), self.port_trust(PortKind::Broker), &self.audit);
+        let registered = self.register(guard, &env.tasks);
         let (guard, tasks) = (Arc::clone(&registered.guard), registered.tasks.clone());
         let reload_acl_files = async move {
             match acl_files {

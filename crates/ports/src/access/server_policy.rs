@@ -1,10 +1,9 @@
 //! Access to the ports that belong to no broker: the NameServer, the Controller and the container's admin ports.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
-use mqcontainer_auth::{AddressList, AuthenticationError, Permission, Secret, Signature};
-use mqcontainer_config::{PortAccess, Security};
+use mqcontainer_auth::{AuthenticationError, Permission, Secret, Signature};
+use mqcontainer_config::Security;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::requests::Port;
 
@@ -14,27 +13,20 @@ use super::decision::{Caller, Denial, verify_container_signature};
 /// The policy of a port that requires the container's credentials, the access keys in `[security]`.
 pub(super) struct ServerPolicy {
     pub(super) port: Port,
-    /// The addresses from which requests need no signature.
-    unsigned_addresses: AddressList,
-    security: Arc<Security>,
+    pub(super) security: Arc<Security>,
     /// The access control guards of this container's components, through which the brokers' users are looked up.
     guards: GuardRegistry,
 }
 
 impl ServerPolicy {
-    pub(super) fn new(
-        port: Port,
-        access: &PortAccess,
-        security: &Arc<Security>,
-        guards: &GuardRegistry,
-    ) -> ServerPolicy {
-        let unsigned_addresses = access.unsigned_addresses.clone();
-        ServerPolicy { port, unsigned_addresses, security: Arc::clone(security), guards: guards.clone() }
+    pub(super) fn new(port: Port, security: &Arc<Security>, guards: &GuardRegistry) -> ServerPolicy {
+        ServerPolicy { port, security: Arc::clone(security), guards: guards.clone() }
     }
 
-    /// Decides whether to allow a request from the address `source`, and returns its sender or the denial.
-    pub(super) fn decide(&self, command: &Command, source: IpAddr) -> Result<Caller, Box<Denial>> {
-        let is_route_query = self.port.policy(command.code).is_some_and(|it| it.permission == Permission::Route);
+    /// Decides whether to allow a request, and returns its sender or the denial. `has_standing` says whether its
+    /// connection needs no signature.
+    pub(super) fn decide(&self, command: &Command, has_standing: bool) -> Result<Caller, Box<Denial>> {
+        let is_route_query = is_route_query(self.port, command);
         // Route queries need no credentials unless the configuration sets `namesrv.close_routes`.
         if is_route_query && !self.security.routes_require_credentials {
             return Ok(Caller::Anonymous);
@@ -52,7 +44,7 @@ impl ServerPolicy {
             }
         });
         match authenticated {
-            Err(_) if self.unsigned_addresses.contains(source) => Ok(Caller::WhitelistedAddress { account: None }),
+            Err(_) if has_standing => Ok(Caller::WhitelistedAddress { account: None }),
             authenticated => Ok(authenticated?),
         }
     }
@@ -86,4 +78,8 @@ impl ServerPolicy {
         let secret = secret.ok_or(AuthenticationError::WrongSignature)?;
         Ok(Caller::User { name: name.into(), secret, is_super: false })
     }
+}
+
+pub(super) fn is_route_query(port: Port, command: &Command) -> bool {
+    port.policy(command.code).is_some_and(|it| it.permission == Permission::Route)
 }

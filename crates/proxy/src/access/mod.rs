@@ -18,6 +18,7 @@
 //! Invariants:
 //! - Every request to a broker is sent with a [`Requester`], the party on whose behalf it is made. A client's request
 //!   is checked against that broker's users.
+//! - An open Proxy refuses strangers (`mqcontainer_auth::trust`), because brokers see only its own address.
 //! - A closed broker in this process applies its settings to the Proxy's clients, even if the Proxy is open.
 //! - An open Proxy signs its clients' requests with its own credentials only if `enableAclRpcHookForClusterMode` is
 //!   set.
@@ -34,6 +35,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use mqcontainer_auth::audit::{AuditRecord, AuditVerdict, truncate_text};
+use mqcontainer_auth::trust::{PortKind, PortTrust};
 use mqcontainer_auth::{AuthenticationError, Credentials};
 use mqcontainer_config::{BrokerAccess, Security};
 use mqcontainer_env::{Clock, Env};
@@ -66,6 +68,8 @@ const MASTERS_MAX_AGE: Duration = Duration::from_secs(1);
 pub(super) struct Access {
     settings: BrokerAccess,
     security: Arc<Security>,
+    /// `None` if the Proxy is closed.
+    trust: Option<PortTrust>,
     /// The credentials for brokers in other processes. An open Proxy has none unless `enableAclRpcHookForClusterMode`
     /// is set.
     credentials: Option<Credentials>,
@@ -121,6 +125,7 @@ impl Access {
                 &env.clock,
             ),
             quotas: Quotas::new(&settings.quotas, Arc::clone(&env.clock)),
+            trust: (!settings.is_enabled()).then(|| container.port_trust(PortKind::Proxy)),
             settings,
             security,
             credentials,
@@ -143,6 +148,11 @@ impl Access {
     /// Returns whether the Proxy or a broker in this process requires credentials.
     pub(super) fn any_requires_credentials(&self) -> bool {
         self.requires_credentials() || self.local_brokers.any_requires_credentials()
+    }
+
+    /// Returns the trust by which an open Proxy judges its clients.
+    pub(super) fn trust(&self) -> Option<&PortTrust> {
+        self.trust.as_ref()
     }
 
     pub(super) fn security(&self) -> &Security {

@@ -3,6 +3,7 @@
 //! A `Charge` counts buffered bytes against the connection's account, which is its part of the Proxy's memory budget.
 
 use std::future::poll_fn;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,6 +66,8 @@ pub(crate) struct Caller {
     pub requester: Requester,
     /// The authentication headers, until `authenticate` takes them. Always `None` if no credentials are required.
     access_headers: Option<Box<AccessHeaders>>,
+    /// The client that a gateway has named.
+    forwarded_address: Option<IpAddr>,
 }
 
 /// The stream of request messages from the client.
@@ -118,6 +121,7 @@ impl Call {
                 client_id: metadata.client_id.unwrap_or_default(),
                 language: metadata.language.unwrap_or(language::OTHER),
                 requester: Requester::Unchecked,
+                forwarded_address: metadata.access.forwarded_address,
                 access_headers: peer.shared.access.any_requires_credentials().then(|| Box::new(metadata.access)),
             },
             requests: Requests {
@@ -160,8 +164,9 @@ impl Caller {
         Ok(self.shared().sessions.find(self.id()?, &self.requester))
     }
 
-    /// Verifies the call's signature, unless it is verified already or nothing requires credentials.
+    /// Refuses a stranger. Verifies the call's signature, unless it is verified already or nothing requires credentials.
     pub async fn authenticate<R: RequiredRights>(&mut self) -> Result<(), Error> {
+        self.peer.refuse_if_stranger(self.forwarded_address)?;
         let Some(headers) = self.access_headers.take() else { return Ok(()) };
         let (access, peer) = (&self.peer.shared.access, self.peer.remote.ip());
         let forwarded = headers.forwarded_address.filter(|_| access.security().trusted_proxies.contains(peer));

@@ -1,6 +1,6 @@
 //! The gRPC listener, and the task that serves each connection.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
@@ -10,7 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use mqcontainer_env::{AcceptedConnection, Acceptor, ListeningSocket, TaskKind};
+use mqcontainer_auth::trust::{Origin, Standing};
+use mqcontainer_env::{AcceptedConnection, Acceptor, ListeningSocket, TaskKind, Tasks};
 use mqcontainer_protocol::ids::millis;
 use tokio::sync::Semaphore;
 use tokio::task::coop::unconstrained;
@@ -19,8 +20,9 @@ use tokio::time::{sleep, timeout};
 use super::buffered_socket::BufferedSocket;
 use super::methods;
 use super::wake_coalescing::coalesce_wakes;
-use crate::Shared;
+use crate::api::Code;
 use crate::budget::MemoryAccount;
+use crate::{Error, Shared};
 
 /// How long a connection may take to complete the HTTP/2 handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,6 +42,8 @@ pub(crate) struct Peer {
     pub shared: Arc<Shared>,
     pub remote: SocketAddr,
     pub local: SocketAddr,
+    origin: Origin,
+    standing: Standing,
     pub request_account: Arc<MemoryAccount>,
     pub response_account: Arc<MemoryAccount>,
     /// Permits for long polls. There are half as many permits as allowed streams, so a stream is always free for an
@@ -53,6 +57,34 @@ impl Peer {
     /// Returns the monotonic time at which the connection's latest call started.
     pub fn last_call_started_at(&self) -> Duration {
         Duration::from_millis(self.last_call_started_at.load(Relaxed).unsigned_abs())
+    }
+
+    /// Refuses a stranger's call to an open Proxy. `forwarded` is the client that the call's headers name.
+    pub(super) fn refuse_if_stranger(&self, forwarded: Option<IpAddr>) -> Result<(), Error> {
+        let access = &self.shared.access;
+        let Some(trust) = access.trust() else { return Ok(()) };
+        let stranger = match forwarded {
+            Some(client) if !trust.admits(client) => client.into(),
+            Some(_) if access.security().trusted_proxies.contains(self.remote.ip()) => return Ok(()),
+            _ if trust.admits_connection(&self.standing, || self.origin) => return Ok(()),
+            _ => self.origin,
+        };
+        Err(Error::Refused(Code::Forbidden, trust.refuse(stranger)))
+    }
+
+    /// Cancels the connection's `scope` if its client loses its standing, which ends its long polls and streams. The
+    /// connection's own task does not watch for that, because it would take a lock whenever it wakes.
+    fn cancel_when_revoked(&self, scope: &Tasks) {
+        let origin = self.origin;
+        let can_be_revoked = !origin.address.is_loopback() || origin.claimed_client.is_some();
+        let Some(trust) = self.shared.access.trust().filter(|_| can_be_revoked).cloned() else { return };
+        let scope = scope.clone();
+        self.shared.spawn(TaskKind::Access, async move {
+            tokio::select! {
+                () = scope.cancelled() => {}
+                () = trust.revoked(origin) => scope.cancel(),
+            }
+        });
     }
 
     /// Records the start of a call and returns the current monotonic time.
@@ -102,6 +134,8 @@ async fn serve(shared: Arc<Shared>, AcceptedConnection { stream, permit }: Accep
     let peer = Arc::new(Peer {
         remote: stream.remote(),
         local: stream.local().unwrap_or(shared.grpc_address),
+        origin: Origin { address: stream.remote().ip(), claimed_client: stream.claimed_client() },
+        standing: Standing::default(),
         request_account: shared.request_budget.new_account(),
         response_account: shared.response_budget.new_account(),
         long_poll_permits: Semaphore::new(calls_max as usize / 2),
@@ -112,15 +146,20 @@ async fn serve(shared: Arc<Shared>, AcceptedConnection { stream, permit }: Accep
     let Some(mut connection) = Box::pin(handshake(&shared, socket.clone())).await else { return };
     shared.metrics.open_connections.fetch_add(1, Relaxed);
     let mut calls = Calls::new();
+    // Polling `cancelled()` takes the task group's lock. Each connection therefore uses its own child group, so that
+    // connections do not contend for one lock whenever they wake.
+    let scope = shared.client_gate.connection_scope();
+    peer.cancel_when_revoked(&scope);
     // `corked` combines the output of each `Future::poll` into one write. The connection and its calls share this task
     // and often wake each other. `coalesce_wakes` handles those wake-ups within the task, because the runtime would
     // otherwise wake a second thread for them.
-    match socket.corked(coalesce_wakes(pin!(accept_calls(&peer, &socket, &mut connection, &mut calls)))).await {
+    match socket.corked(coalesce_wakes(pin!(accept_calls(&peer, &scope, &socket, &mut connection, &mut calls)))).await {
         Ok(Ok(())) => {}
         failure => tracing::debug!(remote = %peer.remote, ?failure, "gRPC connection failed"),
     }
     shared.metrics.open_connections.fetch_sub(1, Relaxed);
-    drop((connection, socket, permit));
+    scope.cancel();
+    drop((connection, socket, permit, scope));
     // Let the remaining calls finish, because they may have to make popped but undelivered messages visible again.
     while calls.next().await.is_some() {}
 }
@@ -147,20 +186,17 @@ async fn handshake(shared: &Shared, socket: BufferedSocket) -> Option<Box<Connec
     }
 }
 
-/// Accepts and runs calls until the connection closes. Closes it gracefully when it is idle, the host is cut off or the
-/// Proxy stops.
+/// Accepts and runs calls until the connection closes. Closes it gracefully when it is idle or `scope` is cancelled.
 async fn accept_calls(
     peer: &Arc<Peer>,
+    scope: &Tasks,
     socket: &BufferedSocket,
     connection: &mut Connection,
     calls: &mut Calls,
 ) -> Result<(), h2::Error> {
     let options = &peer.shared.options;
-    // Polling `cancelled()` takes the task group's lock. Each connection therefore uses its own child group, so that
-    // connections do not contend for one lock whenever they wake.
-    let tasks = peer.shared.client_gate.connection_scope();
     // `timer` fires for each idle check or, once `is_closing` is set, at the end of the grace period.
-    let (mut shutdown, mut timer) = (pin!(tasks.cancelled()), pin!(sleep(options.connection_idle)));
+    let (mut shutdown, mut timer) = (pin!(scope.cancelled()), pin!(sleep(options.connection_idle)));
     let mut pings = connection.ping_pong();
     let (mut had_new_call, mut is_closing) = (false, false);
     loop {

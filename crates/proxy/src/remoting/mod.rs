@@ -35,6 +35,7 @@ use std::sync::Arc;
 
 use mqcontainer_env::{AcceptedConnection, TaskKind};
 use mqcontainer_ports::{Admission, AdmissionLimits, OpenPort, PortTable};
+use mqcontainer_protocol::codes::response;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::requests;
 use mqcontainer_remoting::{Client, Connection, ConnectionId, Greeter, Request, Service, handshake};
@@ -65,7 +66,8 @@ pub(super) fn open(
     });
     shared.spawn(TaskKind::Proxy, Arc::clone(&service).close_connections_when_cut_off());
     let admission = Admission::new(requests::Port::Broker, AdmissionLimits::default(), Arc::clone(&shared.env.clock));
-    port_table.with_greeter(service.clone()).open(&shared.proxy_name, address, Some(&admission), service)
+    let port_table = port_table.with_greeter(service.clone()).with_trust(shared.access.trust().cloned());
+    port_table.open(&shared.proxy_name, address, Some(&admission), service)
 }
 
 struct RemotingService {
@@ -96,6 +98,9 @@ impl RemotingService {
 
 impl Service for RemotingService {
     fn request(&self, Request { command, reply, connection }: Request) {
+        if let Some(trust) = self.shared.access.trust().filter(|trust| !connection.has_standing(trust)) {
+            return reply.respond(error_response(response::NO_PERMISSION, trust.refuse(connection.origin())));
+        }
         let mut relays = self.relays.lock();
         let relay = match relays.entry(connection.id()) {
             Entry::Occupied(entry) => Arc::clone(entry.get()),

@@ -14,15 +14,17 @@ mod exemptions;
 mod forwarding;
 mod local_client;
 mod read_permit;
+mod standing;
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Waker;
 
 use hashbrown::HashMap;
+use mqcontainer_auth::trust::Standing;
 use mqcontainer_env::canonical_address;
 use mqcontainer_env::mailbox::oneshot;
 use mqcontainer_protocol::command::Command;
@@ -65,6 +67,9 @@ struct Shared {
     proxy_source: OnceLock<SocketAddr>,
     /// The client whose requests the peer relays. Boxed, because few connections have one.
     relayed_client: OnceLock<Box<SocketAddr>>,
+    /// The client in a PROXY protocol header that was not accepted, set before the first request.
+    claimed_client: OnceLock<IpAddr>,
+    standing: Standing,
     local: SocketAddr,
     /// Whether the peer's requests carry a RocketMQ version before 4.9.4, which does not know the language code `RUST`.
     /// Requests to such a peer name `JAVA` instead.
@@ -160,6 +165,8 @@ impl Connection {
                 peer,
                 proxy_source: OnceLock::new(),
                 relayed_client: OnceLock::new(),
+                claimed_client: OnceLock::new(),
+                standing: Standing::default(),
                 local,
                 peer_lacks_rust_language_code: AtomicBool::new(false),
                 push_filter: OnceLock::new(),
@@ -190,7 +197,11 @@ impl Connection {
     /// Makes `client` the remote address. The caller must have authenticated the peer. Returns `false` if the
     /// connection already has a relayed client.
     pub fn set_relayed_client(&self, client: SocketAddr) -> bool {
-        self.shared.relayed_client.set(Box::new(canonical_address(client))).is_ok()
+        let is_first = self.shared.relayed_client.set(Box::new(canonical_address(client))).is_ok();
+        if is_first {
+            self.shared.standing.reset();
+        }
+        is_first
     }
 
     /// The local address of the socket.

@@ -1,7 +1,7 @@
 //! TLS and authentication of replication and Raft links. Both happen before the link's own protocol starts.
 //!
 //! The challenge is the handshake in which both ends prove that they have the container's credentials. A port is
-//! *protected* if it requires credentials, and otherwise *open*.
+//! *protected* if it requires credentials, and otherwise *open*. An open port asks only strangers for them.
 //!
 //! The connecting side starts the challenge in only two cases: its own port requires credentials from that peer, or the
 //! peer has asked for credentials before. Links between open ports therefore stay compatible with Java brokers and
@@ -15,7 +15,8 @@ use std::time::Duration;
 
 use mqcontainer_auth::Credentials;
 use mqcontainer_auth::audit::{AuditRecord, AuditVerdict};
-use mqcontainer_config::{PortAccess, Security};
+use mqcontainer_auth::trust::{PortKind, PortTrust, Trust};
+use mqcontainer_config::{Security, access_remedies};
 use mqcontainer_env::{
     Acceptor, ClusterId, ConnectionLimit, Env, HandshakeLimiter, ListeningSocket, OtherCluster, Stream, TlsClient,
     TlsMode, TlsServer, WhenFull,
@@ -68,6 +69,8 @@ type AuditSink = Box<dyn Fn(AuditRecord) + Send + Sync>;
 struct Shared {
     env: Env,
     security: Security,
+    ha_trust: PortTrust,
+    raft_trust: PortTrust,
     /// The credentials with which a peer may authenticate.
     accepted_credentials: Vec<Credentials>,
     tls_server: Option<(TlsMode, TlsServer)>,
@@ -95,12 +98,15 @@ impl LinkSecurity {
     pub fn new(
         env: &Env,
         security: &Security,
+        trust: &Trust,
         tls_server: Option<(TlsMode, TlsServer)>,
         tls_client: Option<TlsClient>,
     ) -> LinkSecurity {
         LinkSecurity(Arc::new(Shared {
             env: env.clone(),
             security: security.clone(),
+            ha_trust: security.port_trust(trust, PortKind::Ha),
+            raft_trust: security.port_trust(trust, PortKind::Raft),
             accepted_credentials: security.accepted_credentials().cloned().collect(),
             tls_server,
             tls_client,
@@ -112,10 +118,10 @@ impl LinkSecurity {
         }))
     }
 
-    /// Creates settings that use neither TLS nor credentials.
+    /// Creates settings that use neither TLS nor credentials, and admit only loopback.
     #[must_use]
     pub fn unsecured(env: &Env) -> LinkSecurity {
-        LinkSecurity::new(env, &Security::default(), None, None)
+        LinkSecurity::new(env, &Security::default(), &Trust::new(access_remedies()), None, None)
     }
 
     /// Passes the records of refused links to `audit`. Only the first call has an effect.
@@ -180,12 +186,14 @@ impl LinkSecurity {
     /// Returns the stream if its peer may use a link of this `kind`. Otherwise asks the peer for credentials.
     ///
     /// # Errors
-    /// [`io::ErrorKind::PermissionDenied`] if the port requires credentials that the peer has not presented.
+    /// [`io::ErrorKind::PermissionDenied`] if the port requires credentials that the peer has not presented, and another
+    /// kind if the peer is a stranger.
     pub async fn admit(&self, link: AcceptedLink, kind: LinkKind) -> io::Result<Stream> {
         let AcceptedLink { mut stream, is_authenticated } = link;
-        if is_authenticated || !self.needs_credentials(kind, stream.remote().ip()) {
+        if is_authenticated {
             return Ok(stream);
         }
+        let Err(error) = self.admit_address(kind, stream.remote().ip()).await else { return Ok(stream) };
         let refusal = async {
             // Sent alone by a server, `CHALLENGE_START_BYTE` asks the peer for credentials.
             stream.write_all(&[CHALLENGE_START_BYTE]).await?;
@@ -194,10 +202,29 @@ impl LinkSecurity {
             tokio::io::copy(&mut (&mut stream).take(REFUSAL_BYTES_MAX), &mut tokio::io::sink()).await
         };
         let _refusal_result = tokio::time::timeout(REFUSAL_LINGER, refusal).await;
-        Err(denied(
-            "the peer sent no credentials; a container that has them retries with them, and a Java broker must be in \
-             unsigned_addresses of [security]",
-        ))
+        Err(error)
+    }
+
+    async fn admit_address(&self, kind: LinkKind, peer: IpAddr) -> io::Result<()> {
+        if self.needs_credentials(kind, peer) {
+            return Err(denied(
+                "the peer sent no credentials; a container that has them retries with them, and a Java broker must be \
+                 in unsigned_addresses of [security]",
+            ));
+        }
+        let Some(trust) = self.trusts(kind).find(|trust| !trust.admits(peer)) else { return Ok(()) };
+        trust.await_lookup().await;
+        // The trust logs the refusal, so the error has no kind that `log_failure` warns about.
+        self.trusts(kind).find(|trust| !trust.admits(peer)).map_or(Ok(()), |it| Err(io::Error::other(it.refuse(peer))))
+    }
+
+    /// Completes when `peer` loses its standing. Its link must then end; with credentials, it can open another.
+    pub async fn revoked(&self, peer: SocketAddr) {
+        tokio::select! {
+            () = self.0.ha_trust.revoked(peer.ip().into()) => {}
+            () = self.0.raft_trust.revoked(peer.ip().into()) => {}
+        }
+        tracing::info!(%peer, "closing a replication or Raft link, because its address is no longer trusted");
     }
 
     /// Performs the TLS handshake and the challenge, each only if it is needed, on an outgoing connection to `address`.
@@ -242,7 +269,10 @@ impl LinkSecurity {
             return Ok(());
         }
         if self.0.security.credentials.is_none() {
-            return Err(denied("the peer requires credentials; set access_key and secret_key in [security]"));
+            return Err(denied(
+                "the peer requires credentials, or does not trust this address; set access_key and secret_key in \
+                 [security], or list this host in the peer's trusted_networks",
+            ));
         }
         remember(&self.0.protected_peers, address);
         Err(io::Error::other("the peer requires credentials, which the next attempt presents"))
@@ -273,15 +303,15 @@ impl LinkSecurity {
         }
     }
 
+    /// Returns whether a protected port would refuse `peer` without credentials.
     fn needs_credentials(&self, kind: LinkKind, peer: IpAddr) -> bool {
-        let is_protected =
-            |access: &PortAccess| access.requires_credentials && !access.unsigned_addresses.contains(peer);
-        let Security { ha, raft, .. } = &self.0.security;
-        match kind {
-            LinkKind::Replication => is_protected(ha),
-            LinkKind::DledgerReplication => is_protected(ha) || is_protected(raft),
-            LinkKind::Raft => is_protected(raft),
-        }
+        self.trusts(kind).any(|trust| trust.requires_credentials() && !trust.admits(peer))
+    }
+
+    /// Returns the trusts that must all admit a link of this kind.
+    fn trusts(&self, kind: LinkKind) -> impl Iterator<Item = &PortTrust> {
+        let ha = (kind != LinkKind::Raft).then_some(&self.0.ha_trust);
+        ha.into_iter().chain((kind != LinkKind::Replication).then_some(&self.0.raft_trust))
     }
 }
 

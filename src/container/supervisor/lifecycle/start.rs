@@ -145,7 +145,7 @@ impl LifecycleTask {
     ) -> Result<BrokerPorts, String> {
         let guard = self.shared.access.create_broker_guard(&self.label, &self.config, users, env).await?;
         let proxy_registration = self.shared.access.register_broker(&self.config, users, &guard);
-        let port_table = self.shared.port_table.with_tasks(&env.tasks).with_guard(Some(guard));
+        let port_table = self.shared.port_table.with_tasks(&env.tasks).with_guard(guard);
         BrokerPorts::open(&port_table, self.shared.bind, &self.label, &self.config, gate, proxy_registration)
             .await
             .map_err(|error| error.reason())
