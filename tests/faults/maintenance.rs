@@ -200,7 +200,7 @@ async fn a_master_that_cannot_move_needs_a_confirmation_and_only_a_saved_mainten
     let running = TestContainer::start(&table).await?;
     let shell = Shell::new(&running.namesrv);
     let maintenance = |words: &str| shell.run(&format!("maintenance {words} --container {}", running.admin));
-    maintenance("on").expect(FAILED, "the master of a cannot move");
+    maintenance("on").expect(FAILED, "the stop interrupts sends to a");
     assert_eq!(shell.json("status")["warnings"], json!([]));
     assert!(maintenance("on --yes").ok().contains("stopping it interrupts sends to a"));
     maintenance("off").ok();

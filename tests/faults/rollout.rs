@@ -155,7 +155,7 @@ fn slow_a_broker_is_added_restarted_and_removed_with_one_command_each() {
 
 #[test]
 fn slow_a_fixed_master_restarts_last_and_a_host_needs_no_broker() {
-    let settings = "defaults.hosts = ['a', 'b']\ndefaults.inSyncReplicas = 1";
+    let settings = "defaults.hosts = ['a', 'b']";
     let mut cluster = Cluster::builder(Mode::MasterSlave).settings(NO_ROUTE_WAIT).settings(settings).build();
     cluster.host_mut("a").start();
     cluster.start();

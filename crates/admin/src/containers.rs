@@ -14,6 +14,7 @@ use mqcontainer_protocol::ids::BrokerId;
 
 use super::client::{command, decode_body, malformed_response_error};
 use super::error::none_if_rejected_with;
+use super::placement::absence::allow_stop_of_needed_slaves;
 use super::{AdminClient, Error};
 
 /// What a container says about the removal of a broker.
@@ -156,7 +157,15 @@ impl AdminClient {
     /// Returns what stopping the container at `container` would mean for its cluster.
     #[doc(hidden)]
     pub async fn check_maintenance(&self, container: &str) -> Result<Assessment, Error> {
-        decode_body(&container, &self.call_for_maintenance(container, command(own::CHECK_MAINTENANCE, |_| ())).await?)
+        let response = self.call_for_maintenance(container, command(own::CHECK_MAINTENANCE, |_| ())).await?;
+        let mut assessment: Assessment = decode_body(&container, &response)?;
+        let is_named = |name: &str| assessment.obstacles.iter().any(|obstacle| obstacle.starts_with(name));
+        if !assessment.obstacles.is_empty() {
+            // If the survey fails, the obstacles remain.
+            let groups = self.survey(is_named).await.unwrap_or_default();
+            allow_stop_of_needed_slaves(&groups, &mut assessment);
+        }
+        Ok(assessment)
     }
 
     #[doc(hidden)]

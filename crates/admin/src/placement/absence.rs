@@ -5,6 +5,8 @@ use mqcontainer_protocol::body::maintenance::Assessment;
 
 use super::{Group, Mode, Replica, conditions};
 
+const NOT_ELECTED: &str = "it is in neither DLedger nor Controller mode";
+
 /// The stop of a container's replicas of one broker name: of all in a maintenance, and of one in a reload.
 pub struct Absence<'a> {
     /// The replicas that stop.
@@ -62,6 +64,23 @@ pub fn assess_unready<'a>(
     }
 }
 
+/// Returns whether a configured master waits for all its slaves. No amount of waiting lets such a group spare one, so
+/// the operator is asked, as for the stop of the master.
+fn needs_every_slave(group: &Group) -> bool {
+    group.mode == Mode::MasterSlave && group.replicas_needed >= group.size.max(2)
+}
+
+/// Applies [`needs_every_slave`] to the assessment of a container with release 0.1.5. That release refuses to stop such
+/// a slave, which would end a rolling upgrade once its master has restarted and waits for it by default.
+pub(crate) fn allow_stop_of_needed_slaves(groups: &[Group], assessment: &mut Assessment) {
+    for Group { name, .. } in groups.iter().filter(|group| needs_every_slave(group)) {
+        let prefix = format!("{name} needs ");
+        if assessment.obstacles.extract_if(.., |obstacle| obstacle.starts_with(&prefix)).count() > 0 {
+            assessment.immovable.insert(name.clone(), NOT_ELECTED.to_owned());
+        }
+    }
+}
+
 fn assess_group(group: &Group, container: i64, assessment: &mut Assessment) {
     let Group { name, replicas_needed, .. } = group;
     let (here, others): (Vec<&Replica>, Vec<&Replica>) =
@@ -82,8 +101,8 @@ fn assess_group(group: &Group, container: i64, assessment: &mut Assessment) {
         is_elected: group.mode != Mode::MasterSlave,
     };
     let verdict = absence.verdict();
-    let reason = if is_master_here && group.mode == Mode::MasterSlave {
-        "it is in neither DLedger nor Controller mode"
+    let reason = if is_master_here && group.mode == Mode::MasterSlave || needs_every_slave(group) {
+        NOT_ELECTED
     } else if here.len() >= group.size {
         "it has no replica in another container"
     } else if let StopVerdict::SendsFail { available } = verdict {

@@ -1,7 +1,7 @@
 use mqcontainer_protocol::body::condition::{Condition, Participation};
 use mqcontainer_protocol::body::maintenance::Assessment;
 
-use super::absence::{assess, assess_unready};
+use super::absence::{allow_stop_of_needed_slaves, assess, assess_unready};
 use super::spread::{plan, uneven_counts};
 use super::{Group, Mode, Replica};
 use crate::Broker;
@@ -108,8 +108,24 @@ fn a_container_is_spared_only_if_sends_do_not_need_it() {
     assert_eq!([0, 1].map(|container| outcome(only_complete.clone(), container)), [[0, 1, 0], [0, 0, 0]]);
     let pair = |replicas_needed| Group { mode: Mode::MasterSlave, replicas_needed, ..group(&[0, 1]) };
     assert_eq!(outcome(pair(2), 0), [0, 1, 0]);
-    assert_eq!(outcome(pair(2), 1), [0, 0, 1]);
+    assert_eq!(outcome(pair(2), 1), [0, 1, 0]);
     assert_eq!(outcome(pair(1), 1), [0, 0, 0]);
+    let other_slave_is_down = Group { mode: Mode::MasterSlave, ..changed(|it| it.replicas[2].condition = None) };
+    assert_eq!(outcome(other_slave_is_down, 1), [0, 0, 1]);
+}
+
+#[test]
+fn the_refusal_of_0_1_5_to_stop_the_only_slave_becomes_a_question() {
+    const REFUSAL: &str = "g needs 2 of its replicas for sends, and has 1 elsewhere that are in sync";
+    for (mode, containers, expected) in [
+        (Mode::MasterSlave, &[0, 1][..], [1, 0]),
+        (Mode::MasterSlave, &[0, 1, 2], [0, 1]),
+        (Mode::Dledger, &[0, 1], [0, 1]),
+    ] {
+        let mut assessment = Assessment { obstacles: vec![REFUSAL.to_owned()], ..Assessment::default() };
+        allow_stop_of_needed_slaves(&[Group { mode, ..group(containers) }], &mut assessment);
+        assert_eq!([assessment.immovable.len(), assessment.obstacles.len()], expected, "{mode:?} {containers:?}");
+    }
 }
 
 #[test]

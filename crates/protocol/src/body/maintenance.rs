@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub struct Assessment {
     /// The broker names whose masters would move to other containers.
     pub movable: Vec<String>,
-    /// The broker names whose masters cannot move, each with the reason.
+    /// The broker names whose masters cannot move, or cannot do without the container, each with the reason.
     pub immovable: BTreeMap<String, String>,
     /// Whether there are too few Controllers for any of them to be spared.
     pub stops_elections: bool,

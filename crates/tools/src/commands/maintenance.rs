@@ -69,7 +69,7 @@ async fn begin(arguments: &Arguments, target: &Target, admin: &AdminClient, out:
     }
     let mut risks = Vec::new();
     for (name, reason) in &plan.immovable {
-        out.note(format_args!("warning: the master of {name} cannot move, because {reason}"));
+        out.note(format_args!("warning: the stop interrupts sends to {name}, because {reason}"));
         risks.push(format!("sends to {name}"));
     }
     risks.extend(plan.stops_elections.then(|| "the Controllers' elections".to_owned()));

@@ -11,7 +11,7 @@ use mqcontainer_protocol::body::maintenance::Assessment;
 use mqcontainer_protocol::body::restart::{Activity, HostState};
 use mqcontainer_protocol::headers::placement::MaintenanceFields;
 
-use super::plan::{HostPlan, Plan, PlannedRestart, failure, first_new, laggard, stop_risks};
+use super::plan::{HostPlan, Plan, failure, first_new, laggard, stop_risks};
 use super::wait::{PEERS_TIMEOUT, READY_TIMEOUT, Wait};
 use super::{Host, Hosts};
 use crate::commands::maintenance::wait_until_spared;
@@ -23,6 +23,8 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) async fn restart_all(plan: &mut Plan, hosts: &Hosts, out: &mut Output) -> Result<(), Error> {
     let mut rejoin_wait = plan.first_rejoin_wait();
     let mut former_leader = None;
+    // A master that has restarted may wait for a slave on a later host. The operator has accepted that interruption.
+    let risks = Vec::from_iter(plan.hosts.iter().flat_map(|host| &host.restart).flat_map(|it| it.risks.clone()));
     for planned in &mut plan.hosts {
         let host = &hosts[&planned.name];
         let Some(shown) = &planned.restart else {
@@ -36,7 +38,7 @@ pub(super) async fn restart_all(plan: &mut Plan, hosts: &Hosts, out: &mut Output
             tokio::time::sleep(rejoin_wait).await;
         }
         rejoin_wait = Duration::from_millis(shown.check.rejoin_wait_millis);
-        let assessment = restart(host, planned, shown, hosts, out).await.map_err(|error| host.stopped_by(error))?;
+        let assessment = restart(host, planned, &risks, hosts, out).await.map_err(|error| host.stopped_by(error))?;
         if !assessment.movable.is_empty() {
             former_leader = Some(host);
         }
@@ -54,7 +56,7 @@ pub(super) async fn restart_all(plan: &mut Plan, hosts: &Hosts, out: &mut Output
 async fn restart(
     host: &Host,
     planned: &HostPlan,
-    shown: &PlannedRestart,
+    confirmed_risks: &[String],
     hosts: &Hosts,
     out: &mut Output,
 ) -> Result<Assessment, Error> {
@@ -64,7 +66,7 @@ async fn restart(
     host.confirmed_plan(planned, out).await?;
     admin.check_restart(address).await?;
     let before = admin.host_state(address).await?.unwrap_or_default();
-    let assessment = wait_for_others(host, &before, shown, hosts, out).await?;
+    let assessment = wait_for_others(host, &before, confirmed_risks, hosts, out).await?;
     admin.set_maintenance(address, &MaintenanceFields { is_on: true, ends_at_restart: true }).await?;
     out.note(format_args!("host {name} is in maintenance; if you interrupt this command, repeat it"));
     wait_until_spared(&assessment, address, &Advice::end_maintenance_of(name), admin, out).await?;
@@ -78,7 +80,7 @@ async fn restart(
 async fn wait_for_others(
     host: &Host,
     state: &HostState,
-    shown: &PlannedRestart,
+    confirmed_risks: &[String],
     hosts: &Hosts,
     out: &mut Output,
 ) -> Result<Assessment, Error> {
@@ -90,7 +92,7 @@ async fn wait_for_others(
         let problems = join_all(others.iter().map(|other| problem_of(other, state))).await;
         let assessment = host.admin.check_maintenance(&host.address).await?;
         let risks = stop_risks(&assessment);
-        let obstacle = assessment.obstacles.first().or(first_new(&shown.risks, &risks)).cloned();
+        let obstacle = assessment.obstacles.first().or(first_new(confirmed_risks, &risks)).cloned();
         let Some(reason) = problems.into_iter().flatten().next().or(obstacle) else { return Ok(assessment) };
         wait.pause(reason, out).await?;
     }
