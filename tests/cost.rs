@@ -59,6 +59,8 @@ const TOPIC: &str = "cost";
 /// A topic whose messages are interleaved with many messages of `TOPIC`, as with concurrent producers.
 const MIXED_TOPIC: &str = "cost-mixed";
 const BODY_BYTES: usize = 1024;
+/// The budgets count the work per message, without the fsyncs that a varying number of messages share.
+const ASYNC_FLUSH: &str = "flushDiskType = 'ASYNC_FLUSH'\n";
 /// Message properties as the Java client sends them.
 const PROPERTIES: &str =
     "UNIQ_KEY\u{1}7F00000100002A139A5B1B2C3D4E0001\u{2}WAIT\u{1}true\u{2}TAGS\u{1}tag\u{2}KEYS\u{1}key\u{2}";
@@ -289,7 +291,7 @@ fn no_path_exceeds_its_budget() -> TestResult<()> {
 async fn paths_over_budget(simulation: &Simulation) -> TestResult<Vec<String>> {
     let mut over_budget = Vec::new();
     let port = free_port();
-    let running = simulation.start_container(&broker_table("a", port)).await?;
+    let running = simulation.start_container(&(broker_table("a", port) + ASYNC_FLUSH)).await?;
     TestClient::new().send(&format!("127.0.0.1:{port}"), TOPIC, "creates the topic").await?;
     TestClient::new().send(&format!("127.0.0.1:{port}"), MIXED_TOPIC, "creates the topic").await?;
     RawClient::connect(port).await.repeat(&interleaved_sends(), WARM_UP_ROUNDS).await;

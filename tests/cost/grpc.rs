@@ -31,7 +31,7 @@ impl Site {
             "[proxy]\ngrpcServerPort = {}\nremotingListenPort = 0\ngrpcClientConsumerMinLongPollingTimeoutMillis = 0\n",
             free_port()
         );
-        let running = simulation.start_container(&(broker_table("a", port) + &proxy)).await?;
+        let running = simulation.start_container(&(broker_table("a", port) + crate::ASYNC_FLUSH + &proxy)).await?;
         let admin = TestClient::new();
         admin.call(&format!("127.0.0.1:{port}"), create_topic_command(TOPIC, "NORMAL", QUEUES)).await?;
         until("the topic has a route", || async { admin.route(&running.namesrv, TOPIC).await.is_ok() }).await;

@@ -192,7 +192,7 @@ struct Broker {
 impl Broker {
     fn new() -> Broker {
         let (dir, now) = (tempfile::tempdir().unwrap(), Now::default());
-        let config = Arc::new(support::store::broker(dir.path(), "").unwrap());
+        let config = Arc::new(support::store::broker(dir.path(), crate::ASYNC_FLUSH).unwrap());
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
         let (store, core) = mqcontainer::broker::open(&config, &disk, now, 1, &Progress::default()).unwrap();
         let (machine, inputs, host) = (Machine::new(store, core), Inputs::default(), RecordingHost::default());

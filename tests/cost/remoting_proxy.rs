@@ -59,7 +59,9 @@ pub async fn costs_over_budget(simulation: &Simulation) -> TestResult<Vec<String
         return Ok(Vec::new());
     }
     let [broker_port, local_port, remote_port] = std::array::from_fn(|_| free_port());
-    let with_broker = simulation.start_container(&(broker_table("a", broker_port) + &proxy_table(local_port))).await?;
+    let with_broker = simulation
+        .start_container(&(broker_table("a", broker_port) + crate::ASYNC_FLUSH + &proxy_table(local_port)))
+        .await?;
     let remote_table = format!("{}namesrvAddr = \"{}\"\n", proxy_table(remote_port), with_broker.namesrv);
     let without_broker = simulation.start_container(&remote_table).await?;
     let admin = TestClient::new();

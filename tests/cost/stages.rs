@@ -89,8 +89,13 @@ fn encode_response() -> StageCost {
 /// Measures appending and reput (dispatch) of `batch` messages at a time. If `batch` exceeds 1, also measures pulls.
 fn store_stages(root: &Path, batch: usize) -> Vec<StageCost> {
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
-    let mut store =
-        Store::open(support::store::options(root, "").unwrap(), disk, Now::default(), &Progress::default()).unwrap();
+    let mut store = Store::open(
+        support::store::options(root, crate::ASYNC_FLUSH).unwrap(),
+        disk,
+        Now::default(),
+        &Progress::default(),
+    )
+    .unwrap();
     let names = if batch == 1 {
         ["append: one message", "reput: one message"]
     } else {

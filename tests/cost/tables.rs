@@ -72,7 +72,7 @@ struct Broker {
 
 impl Broker {
     fn open(root: &Path, config_lines: &str) -> Broker {
-        let config = Arc::new(support::store::broker(root, config_lines).unwrap());
+        let config = Arc::new(support::store::broker(root, &format!("{}{config_lines}", crate::ASYNC_FLUSH)).unwrap());
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
         let (store, core) = mqcontainer::broker::open(&config, &disk, Now::default(), 1, &Progress::default()).unwrap();
         Broker { machine: Machine::new(store, core), host: RecordingHost::default(), seconds: 0, last_id: 0 }

@@ -65,7 +65,7 @@ pub fn measure(root: &Path) -> [StageCost; 2] {
 
 /// Measures turns that each handle `sends`. `budget` is (allocations, allocated bytes) per message.
 fn measure_turns(name: &'static str, budget: (f64, f64), root: &Path, sends: &[Command]) -> StageCost {
-    let (config, now) = (Arc::new(support::store::broker(root, "").unwrap()), Now::default());
+    let (config, now) = (Arc::new(support::store::broker(root, crate::ASYNC_FLUSH).unwrap()), Now::default());
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
     let (store, core) = mqcontainer::broker::open(&config, &disk, now, 1, &Progress::default()).unwrap();
     let (mut machine, mut inputs, mut host) = (Machine::new(store, core), Inputs::default(), CountingHost::default());

@@ -25,7 +25,8 @@ use crate::support::{
 async fn start(settings: &str) -> TestResult<(TestContainer, Arc<Faults>, String)> {
     let port = free_port();
     let table = format!(
-        "{}flushCommitLogThoroughInterval = \"1d\"\nflushCommitLogLeastPages = 1000000\n{settings}",
+        "{}flushDiskType = \"ASYNC_FLUSH\"\nflushCommitLogThoroughInterval = \"1d\"\n\
+         flushCommitLogLeastPages = 1000000\n{settings}",
         broker_table("a", port)
     );
     let dir = tempfile::tempdir()?;

@@ -78,7 +78,7 @@ fn slow_measures_the_default_file() -> TestResult<()> {
     let dir = directory_with(&[("container.toml", mqcontainer::config::BUILT_IN)])?;
     let (report, json) = measure(dir.path(), "container.toml")?;
     let expected =
-        [group("broker-a", Some("master_slave"), 2, 0, false), group("broker-d", Some("dledger"), 3, 0, false)];
+        [group("broker-a", Some("master_slave"), 2, 0, true), group("broker-d", Some("dledger"), 3, 0, true)];
     assert_eq!(json["file"], json!({"name": "container.toml", "hosts": 1, "brokers": expected}));
     assert!(report.contains("stops replicas of 2 of 2 brokers instead of 1"), "{report}");
     Ok(())
@@ -93,7 +93,7 @@ fn slow_completes_the_groups_of_a_java_container() -> TestResult<()> {
         ("b.conf", &format!("{GROUP}brokerName=b\nlistenPort=7020\nstorePathRootDir=b\nbrokerRole=SLAVE\nbrokerId=1")),
     ])?;
     let (_, json) = measure(dir.path(), "container.conf")?;
-    let expected = ["a", "b"].map(|name| group(name, Some("master_slave"), 2, 1, false));
+    let expected = ["a", "b"].map(|name| group(name, Some("master_slave"), 2, 1, true));
     assert_eq!(json["file"], json!({"name": "container.conf", "hosts": 2, "brokers": expected}));
     Ok(())
 }
@@ -106,8 +106,8 @@ fn slow_measures_all_hosts_of_a_cluster_file() -> TestResult<()> {
         controller.hosts = ["a"]
         defaults = { hosts = ["a", "b"], storePathRootDir = "data/${host}/${brokerName}" }
         broker = [
-            { brokerName = "x", listenPort = 7010, enableControllerMode = true, flushDiskType = "SYNC_FLUSH" },
-            { brokerName = "y", listenPort = 7020, hosts = ["a"] },
+            { brokerName = "x", listenPort = 7010, enableControllerMode = true },
+            { brokerName = "y", listenPort = 7020, hosts = ["a"], flushDiskType = "ASYNC_FLUSH" },
         ]
     "#;
     let dir = directory_with(&[("cluster.toml", FILE)])?;

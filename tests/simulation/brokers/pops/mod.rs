@@ -190,7 +190,7 @@ fn lose_last_record(broker: &mut Broker) {
 
 #[test]
 fn new_messages_are_not_stored_below_the_consumer_offset() {
-    let mut broker = Broker::new(1, "flushConsumerOffsetInterval = 100");
+    let mut broker = Broker::new(1, "flushDiskType = \"ASYNC_FLUSH\"\nflushConsumerOffsetInterval = 100");
     broker.send("flushed", &[]);
     assert_eq!(pop(&mut broker, "false"), ["T flushed"]);
     broker.machine.store.request_flush();

@@ -215,7 +215,7 @@ fn timers_on_a_nearly_full_disk_are_not_copied_repeatedly() {
 fn a_batch_torn_by_power_loss_resumes_where_it_stopped() {
     let mut torn_batches = 0;
     for seed in 0..20 {
-        let mut broker = Broker::new(seed, "flushCommitLogLeastPages = 1000");
+        let mut broker = Broker::new(seed, "flushDiskType = \"ASYNC_FLUSH\"\nflushCommitLogLeastPages = 1000");
         (0..20).for_each(|number| drop(broker.send_timer(&number.to_string(), 2_500)));
         broker.advance(2_499);
         broker.now = broker.now.plus(1);

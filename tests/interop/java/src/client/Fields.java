@@ -52,6 +52,8 @@ final class Fields {
         env.equal("CLUSTER", "DefaultCluster", properties.remove("CLUSTER"));
         env.equal("MSG_REGION", "DefaultRegion", properties.remove("MSG_REGION"));
         env.equal("TRACE_ON", "true", properties.remove("TRACE_ON"));
+        // Java's broker adds no record checksum by default.
+        properties.remove("__CRC32#");
         Map<String, String> expected = new TreeMap<>(Map.of("KEYS", "k1 k2", "TAGS", "tagA", "WAIT", "true",
             "BUYER_ID", "buyer", "colour", "red", "UNIQ_KEY", sent.getMsgId()));
         env.equal("properties", expected, properties);

@@ -34,6 +34,8 @@ record Manifest(String topic, String broker, int queueId, long queueOffset, Stri
         Map<String, String> sorted = new TreeMap<>(m.getProperties());
         sorted.remove("MIN_OFFSET");
         sorted.remove("MAX_OFFSET");
+        // The record checksum depends on the broker that has written the record.
+        sorted.remove("__CRC32#");
         return crc(sorted.toString().getBytes(StandardCharsets.UTF_8));
     }
 
