@@ -109,7 +109,8 @@ impl Shared {
     }
 
     pub(super) fn log_reader(&self) -> LogReader<'_> {
-        LogReader { log: &self.log, block_cache: &self.block_cache, queues: &self.queues, floors: &self.floors }
+        let Shared { log, block_cache, queues, floors, options, .. } = self;
+        LogReader { log, block_cache, queues, floors, options }
     }
 
     /// Returns a reader that does not wait for the archive's backend.

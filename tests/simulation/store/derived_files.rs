@@ -4,14 +4,17 @@ use std::path::{Path, PathBuf};
 
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::Disk;
+use mqcontainer::protocol::filter::TagFilter;
 use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer::protocol::java_hash::tags_code;
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
+use mqcontainer::protocol::topic_name::SCHEDULE;
 use mqcontainer::store::{FloorLimits, ReadError, ReadMode, ReadRequest, ReadResult, ScanLimit};
 
 use crate::disk::Crash;
 use crate::store::corruption::log_file;
 use crate::store::retention::{expire_all, fill_log_files};
-use crate::store::world::{QUEUE_FILE_BYTES, World, path};
+use crate::store::world::{LOG_FILE_BYTES, QUEUE_FILE_BYTES, World, path};
 
 const LIGHT_QUEUE: &str = "%LMQ%q";
 /// Each queue has three full files and half of a fourth.
@@ -172,6 +175,130 @@ fn no_reader_skips_an_entry_with_a_flipped_bit() {
             }
         }
     }
+}
+
+/// Reads a queue with a filter as a consumer does, and returns the positions of the messages that it gets.
+fn pull_tag(world: &mut World, topic: &str, tag: &str) -> Vec<i64> {
+    let filter = TagFilter::codes([tags_code(Some(tag))]);
+    let filter = |code| filter.matches(code);
+    let (mut found, mut from) = (Vec::new(), QueueOffset(0));
+    for _ in 0..2 * MESSAGES {
+        let request =
+            ReadRequest { topic, queue: QueueId(0), from, max_messages: 5, max_bytes: 1 << 20, filter: Some(&filter) };
+        match world.view().read(&request, ReadMode::Blocking) {
+            Ok(read) => {
+                let records = read.messages.iter().map(|bytes| RecordView::parse(bytes, BodyCrc::Check).unwrap());
+                found.extend(records.filter(|it| it.property("TAGS") == Some(tag)).map(|it| it.physical_offset.0));
+                from = read.next;
+            }
+            Err(error) => {
+                assert!(error.is_awaiting_repair(), "{error}");
+                world.run_until_idle();
+            }
+        }
+        if from.0 == MESSAGES {
+            return found;
+        }
+    }
+    panic!("the consumer is stuck at {from}");
+}
+
+/// The tags are "tag0" to "tag2", so a flipped bit can also produce the hash of another tag of the queue.
+#[test]
+fn no_filter_skips_an_entry_with_a_flipped_bit() {
+    let world = &mut stopped();
+    world.open();
+    let expected = Vec::from_iter(world.model.iter().step_by(3).map(|message| message.physical_offset));
+    for topic in ["t", LIGHT_QUEUE] {
+        for bit in 0..8 * ENTRY_BYTES {
+            let file = queue_file(topic, 0);
+            let at = bit % 6 * 3 * ENTRY_BYTES + bit / 8;
+            let intact = world.disk.content(&file).unwrap()[at];
+            // Otherwise the previous read has left checksums of the entries.
+            if bit % 5 == 0 {
+                world.stop();
+                world.open();
+            }
+            world.disk.flip_bit(&file, at, (bit % 8) as u8);
+            assert_eq!(pull_tag(world, topic, "tag1"), expected, "{topic}, bit {bit}");
+            // A tags code that has become an extension address matches every filter, and stays.
+            if world.disk.content(&file).unwrap()[at] != intact {
+                world.disk.flip_bit(&file, at, (bit % 8) as u8);
+            }
+        }
+    }
+    assert_eq!(world.view().findings(), [], "the log must not be blamed");
+}
+
+#[test]
+fn a_filter_reads_a_skipped_record_at_most_once_and_only_after_a_restart() {
+    let skip_all = |world: &World| {
+        let (queue, from, filter) = (QueueId(0), QueueOffset(0), Some(&(|_: i64| false) as _));
+        let request = ReadRequest { topic: "t", queue, from, max_messages: 5, max_bytes: 1 << 20, filter };
+        world.view().read(&request, ReadMode::Blocking).unwrap().next.0
+    };
+    let assert_needs_no_log = |world: &World, end: i64| {
+        let last = world.model.last().unwrap().physical_offset as u64;
+        let files = Vec::from_iter((0..=last).step_by(LOG_FILE_BYTES as usize).map(log_file));
+        files.iter().for_each(|file| world.disk.set_unreadable(file, 0..LOG_FILE_BYTES as usize));
+        assert_eq!(skip_all(world), end);
+        files.iter().for_each(|file| world.disk.set_unreadable(file, 0..0));
+    };
+    let world = &mut World::new(1, FlushDiskType::Async);
+    (0..200).for_each(|_| drop(world.append_one("t", 0, 10).unwrap()));
+    for _ in 0..3 {
+        world.run_until_idle();
+        world.now += 60_000;
+    }
+    assert!(world.disk.content(&queue_file("t", 1)).is_some(), "the entries must have left the memory");
+    assert_needs_no_log(world, 200);
+    world.stop();
+    world.open();
+    assert_eq!(skip_all(world), 200);
+    assert_needs_no_log(world, 200);
+}
+
+/// The archive and the delay levels take their tags codes from a scan.
+#[test]
+fn a_scan_returns_no_damaged_tags_code_or_due_time() {
+    let world = &mut World::new(1, FlushDiskType::Async);
+    for topic in ["t", SCHEDULE] {
+        let mut message = world.unique_message(topic, 0, 10);
+        message.properties = [&message.properties[..], b"DELAY\x011\x02"].concat().into();
+        world.append(vec![vec![message]]).remove(0).unwrap();
+    }
+    world.run_until_idle();
+    world.stop();
+    world.open();
+    for topic in ["t", SCHEDULE] {
+        let scan = |world: &World| {
+            let limit = ScanLimit { messages: 1, bytes: 1 << 20 };
+            world.view().scan_queue(topic, QueueId(0), QueueOffset(0), limit, ReadMode::Blocking)
+        };
+        let intact = scan(world).unwrap();
+        for bit in (8 * TAGS_CODE_AT..8 * ENTRY_BYTES).filter(|bit| *bit != 8 * TAGS_CODE_AT + 7) {
+            world.disk.flip_bit(&queue_file(topic, 0), bit / 8, (bit % 8) as u8);
+            assert!(scan(world).unwrap_err().is_awaiting_repair(), "{topic}, bit {bit}");
+            world.run_until_idle();
+            assert_eq!(scan(world).unwrap(), intact);
+        }
+    }
+}
+
+#[test]
+fn a_light_queue_does_not_deliver_the_record_of_another_entry() {
+    let world = &mut stopped();
+    let file = queue_file(LIGHT_QUEUE, 1);
+    let content = world.disk.content(&file).unwrap();
+    // The third entry becomes a copy of the fourth, which has the same size.
+    for bit in 0..8 * ENTRY_BYTES {
+        let at = 2 * ENTRY_BYTES + bit / 8;
+        if (content[at] ^ content[at + ENTRY_BYTES]) >> (bit % 8) & 1 == 1 {
+            world.disk.flip_bit(&file, at, (bit % 8) as u8);
+        }
+    }
+    world.open();
+    Reader::Pull.assert_gets_all(world, LIGHT_QUEUE);
 }
 
 #[test]

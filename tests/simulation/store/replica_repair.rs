@@ -545,7 +545,8 @@ fn zeroed_properties_are_repaired_even_after_the_wait_has_ended() {
         compare(slave, master, PhysicalOffset(0));
         assert_eq!(slave.view().damage_status(), DamageStatus::default());
         master.view().findings().iter().for_each(|finding| master.view().skip_finding(finding.id));
-        assert_eq!(read(master, "t0", 0).unwrap(), 10, "a missing checksum hides nothing");
+        // Only a checksum shows that the properties were not sent like this.
+        assert_eq!(read(master, "t0", 0).unwrap(), if setup.writes_checksums { 9 } else { 10 });
         assert_eq!(master.view().findings().len(), usize::from(setup.writes_checksums));
         compare(master, slave, PhysicalOffset(0));
         assert_whole(master, slave);
@@ -634,6 +635,21 @@ fn with_the_record_checksum_no_flipped_byte_is_delivered() {
         repair(master, slave);
     }
     check_replica(master, slave);
+}
+
+#[test]
+fn a_lone_store_does_not_deliver_properties_that_were_damaged_along_with_their_checksum() {
+    for filler in [0, 0xA5] {
+        let world = &mut Setup { writes_checksums: true, ..LONE }.master();
+        world.stop();
+        let start = world.model[4].physical_offset + TOPIC_END_AT + 3;
+        overwrite(world, start, &vec![filler; (world.model[4].end - start) as usize]);
+        // Only the name of this checksum is damaged, so its digits still prove the message.
+        flip_bit(world, 6, world.model[6].end - world.model[6].physical_offset - 15, 0);
+        world.open();
+        assert_eq!(read(world, "t0", 0).unwrap(), 9);
+        assert_eq!(world.view().damage_status().unrepaired, 1);
+    }
 }
 
 #[test]

@@ -17,7 +17,8 @@ use crate::record::{self, RecordParseResult, corruption, range_of};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Condition {
     Intact,
-    /// The record has no record checksum, although a broker is known to have written one. That alone hides nothing.
+    /// The record has no record checksum, although a broker is known to have written one. Either only the checksum's
+    /// name is damaged, or the properties end like intact ones. That alone hides nothing.
     LacksChecksum,
     /// The record stands in for damaged ones (`record/corruption.rs`).
     Placeholder,
@@ -63,6 +64,11 @@ impl CommitLog {
             Some(Checksum::Valid) => Condition::Intact,
             Some(Checksum::Mismatch) => Condition::Damaged,
             _ if !record.body.is_empty() && body_crc(record.body) != record.body_crc => Condition::Damaged,
+            Some(Checksum::Absent)
+                if may_have_lost_checksum(record) && !checksum::has_matching_digits(record.bytes) =>
+            {
+                Condition::Damaged
+            }
             Some(Checksum::Absent) => Condition::LacksChecksum,
             None => Condition::Intact,
         }

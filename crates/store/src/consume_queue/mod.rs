@@ -14,6 +14,7 @@
 //! - Queues are derived from the commit log, and are rebuilt from it by recovery, or when a read finds `damage`.
 //! - A topic's deletion is on disk before it is acknowledged, so recovery does not bring the topic back.
 
+pub(super) mod checksums;
 pub(super) mod damage;
 pub(super) mod deleted_topics;
 pub(super) mod end_offsets;

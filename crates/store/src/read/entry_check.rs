@@ -3,8 +3,9 @@
 
 use std::ops::ControlFlow;
 
+use mqcontainer_protocol::filter::is_extension_address;
 use mqcontainer_protocol::ids::{PhysicalOffset, QueueOffset};
-use mqcontainer_protocol::record::RecordView;
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
 use mqcontainer_protocol::topic_name;
 
 use super::LogReader;
@@ -13,9 +14,10 @@ use crate::commit_log::scanner;
 use crate::consume_queue::lmq;
 use crate::consume_queue::queue::{ConsumeQueueEntry, Queue};
 use crate::consume_queue::search::EntryReader;
+use crate::dispatch::dispatcher;
 use crate::error::{Error, ReadError};
 use crate::read_mode::ReadMode;
-use crate::record::corruption::{PHYSICAL_OFFSET_AT, QUEUE_OFFSET_AT, SYS_FLAG_AT};
+use crate::record::corruption::{PHYSICAL_OFFSET_AT, QUEUE_ID_AT, QUEUE_OFFSET_AT, SYS_FLAG_AT};
 
 /// Returns the offset that a record claims in a queue, which may be a light message queue.
 pub(crate) fn offset_in(queue: &Queue, record: &RecordView<'_>) -> Option<QueueOffset> {
@@ -26,7 +28,42 @@ pub(crate) fn offset_in(queue: &Queue, record: &RecordView<'_>) -> Option<QueueO
     lmqs.into_iter().find(|(name, _)| **name == *queue.topic).map(|(_, offset)| offset)
 }
 
+/// Returns whether a record's header names this queue id and offset. It never names those of a light message queue.
+pub(super) fn header_has_place(header: &[u8], queue: &Queue, offset: QueueOffset) -> bool {
+    let has_field = |at: usize, value: &[u8]| header.get(at..).is_some_and(|rest| rest.starts_with(value));
+    has_field(QUEUE_ID_AT, &queue.id.0.to_be_bytes()) && has_field(QUEUE_OFFSET_AT, &offset.0.to_be_bytes())
+        || topic_name::is_lmq(&queue.topic)
+}
+
 impl LogReader<'_> {
+    /// Returns whether an entry has the position, the size and the tags code of a record.
+    pub(crate) fn is_entry_of(&self, record: &RecordView<'_>, entry: &ConsumeQueueEntry) -> bool {
+        let expected = dispatcher::entry_of(self.options, record);
+        // The delay levels may have changed since the dispatch, but they are whole seconds.
+        let delay = entry.tags_code.saturating_sub(record.store_timestamp.0);
+        let is_due_time = record.topic == topic_name::SCHEDULE && delay >= 0 && delay % 1_000 == 0;
+        (entry.physical_offset, entry.size) == (expected.physical_offset, expected.size)
+            && (entry.tags_code == expected.tags_code || is_due_time || is_extension_address(entry.tags_code))
+    }
+
+    /// Fails if the readable record in `bytes` refutes the tags code of its entry.
+    pub(super) fn check_tags_code(
+        &self,
+        queue: &Queue,
+        offset: QueueOffset,
+        entry: &ConsumeQueueEntry,
+        bytes: &[u8],
+    ) -> Result<(), Error> {
+        let is_refuted = offset.0 < queue.written_end()
+            && RecordView::parse(bytes, BodyCrc::Trust).is_ok_and(|record| !self.is_entry_of(&record, entry))
+            && self.log.damage.at(entry.physical_offset).is_none();
+        if is_refuted {
+            let reason = "an entry has the wrong tag or due time";
+            return Err(self.queues.report_damage(queue, offset.0..offset.0 + 1, &reason));
+        }
+        Ok(())
+    }
+
     /// Fails if an entry points outside the log or below the topic's `floor`, although its message cannot have expired.
     /// Reads nothing.
     pub(crate) fn check_bounds(
@@ -82,7 +119,7 @@ impl LogReader<'_> {
         let matches = self.log.read_into(entry.physical_offset, &mut header, read_mode)?
             && header.starts_with(&entry.size.to_be_bytes())
             && header[PHYSICAL_OFFSET_AT..].starts_with(&entry.physical_offset.0.to_be_bytes())
-            && (header[QUEUE_OFFSET_AT..].starts_with(&offset.0.to_be_bytes()) || topic_name::is_lmq(&queue.topic));
+            && header_has_place(&header, queue, offset);
         if matches { Ok(()) } else { self.check_mismatch(queue, offset, entry, read_mode) }
     }
 

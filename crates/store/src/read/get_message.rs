@@ -7,10 +7,11 @@ use mqcontainer_config::Transfer;
 use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 
 use super::LogReader;
+use super::entry_check::header_has_place;
 use super::gather::RecordGatherer;
 use crate::consume_queue::queue::{ConsumeQueueEntry, Queue, QueueRange};
 use crate::error::ReadError;
-use crate::options::{LiveSettings, Options};
+use crate::options::LiveSettings;
 use crate::read_mode::ReadMode;
 use crate::record::corruption;
 
@@ -109,7 +110,6 @@ impl LogReader<'_> {
     pub(crate) fn read_batch(
         &self,
         request: &ReadRequest<'_>,
-        options: &Options,
         settings: &LiveSettings,
         read_mode: ReadMode,
     ) -> Result<ReadBatch, ReadError> {
@@ -144,7 +144,15 @@ impl LogReader<'_> {
             let range = queue.readable_range();
             return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, range.min.max(from), range));
         }
-        let selection = self.select_entries(request, &entries, &limits, options.hot_bytes(&limits.transfer));
+        let hot_bytes = self.options.hot_bytes(&limits.transfer);
+        let mut selection = self.select_entries(request, &entries, &limits, hot_bytes);
+        let examined = &entries[..usize::try_from(selection.next - from).unwrap_or(0)];
+        if request.filter.is_some() && selection.entries.len() < examined.len() {
+            let proved = self.count_proved_entries(&queue, from, examined, truncation_count_before, read_mode)?;
+            if proved < examined.len() {
+                selection = self.select_entries(request, &examined[..proved], &limits, hot_bytes);
+            }
+        }
         let source =
             EntrySource { queue: &queue, from, entries: &entries, truncations: truncation_count_before, read_mode };
         let batch = self.load_records(selection, source, range)?;
@@ -258,10 +266,14 @@ impl LogReader<'_> {
         for entry in adjacent_entries {
             let end = read_at + usize::try_from(entry.size).unwrap_or(0);
             let record = bytes.get(read_at..end).unwrap_or_default();
-            let is_trusted = !checks_all && !self.log.may_be_from_disk(entry.physical_offset);
-            let is_readable = match is_trusted && corruption::is_well_formed(record, entry.physical_offset) {
+            let offset = source.advance_to(entry);
+            let is_trusted = !checks_all
+                && !self.log.may_be_from_disk(entry.physical_offset)
+                && corruption::is_well_formed(record, entry.physical_offset)
+                && header_has_place(record, source.queue, offset);
+            let is_readable = match is_trusted {
                 true => Ok(true),
-                false => self.check_record_of(source.queue, source.advance_to(entry), entry, record, source.read_mode),
+                false => self.check_record_of(source.queue, offset, entry, record, source.read_mode),
             };
             if is_readable.inspect_err(|_| bytes.truncate(write_at))? {
                 lengths.push(end - read_at);

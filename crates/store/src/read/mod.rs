@@ -12,7 +12,8 @@
 //!
 //! - Any number of tasks may read while the store's owner writes. No lock is held across I/O.
 //! - No read passes a record that awaits repair. It ends before it, or fails with `Error::AwaitingRepair`.
-//! - No read passes an I/O error, or a queue entry that the log refutes (`entry_check`).
+//! - No read passes an I/O error, or a queue entry that the log refutes (`entry_check`). A filter skips an entry only
+//!   after its tags code has been proved (`skipped_entries`).
 //! - A cache-only read never waits for the disk. It fails with `ReadError::WouldBlock` instead.
 //! - Readers discard what they have read if the log was truncated meanwhile, which they detect by comparing the log's
 //!   truncation count before and after the read. A truncation also invalidates cached blocks.
@@ -25,10 +26,11 @@ pub(super) mod get_message;
 pub(super) mod key_query;
 pub(super) mod message_at;
 pub(super) mod queue_scan;
+mod skipped_entries;
 pub(super) mod time_search;
 
 use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer_protocol::topic_name;
+use mqcontainer_protocol::record::RecordView;
 
 use super::commit_log::check::Condition;
 use super::commit_log::segments::CommitLog;
@@ -36,6 +38,7 @@ use super::consume_queue::queue::{ConsumeQueueEntry, Queue, QueueRange};
 use super::consume_queue::table::QueueTable;
 use super::error::{Error, ReadError};
 use super::floors::Floors;
+use super::options::Options;
 use super::read_mode::ReadMode;
 use super::record::{BYTES_THROUGH_STORE_TIME, store_time_of};
 use block_cache::BlockCache;
@@ -47,6 +50,7 @@ pub(super) struct LogReader<'a> {
     pub(super) block_cache: &'a BlockCache,
     pub(super) queues: &'a QueueTable,
     pub(super) floors: &'a Floors,
+    pub(super) options: &'a Options,
 }
 
 impl LogReader<'_> {
@@ -123,10 +127,8 @@ impl LogReader<'_> {
         read_mode: ReadMode,
     ) -> Result<bool, ReadError> {
         let was_listed = self.log.damage.at(entry.physical_offset).is_some();
-        let condition = self.log.condition_at(bytes, entry.physical_offset, |record| {
-            record.queue_offset == offset && record.queue_id == queue.id && *record.topic == *queue.topic
-                || topic_name::is_lmq(&queue.topic)
-        });
+        let is_expected = |record: &RecordView<'_>| entry_check::offset_in(queue, record) == Some(offset);
+        let condition = self.log.condition_at(bytes, entry.physical_offset, is_expected);
         if condition == Condition::Damaged {
             self.check_mismatch(queue, offset, entry, read_mode)?;
         }

@@ -7,7 +7,7 @@ use mqcontainer_protocol::record::{BodyCrc, RecordView};
 
 use super::LogReader;
 use super::gather::RecordGatherer;
-use crate::consume_queue::queue::ConsumeQueueEntry;
+use crate::consume_queue::queue::{ConsumeQueueEntry, Queue};
 use crate::error::{Error, ReadError};
 use crate::read_mode::ReadMode;
 
@@ -48,7 +48,7 @@ pub struct ScanEntry {
 }
 
 impl LogReader<'_> {
-    /// Scans a queue from `from`, or from its min offset if that is greater. Verifies checksums.
+    /// Scans a queue from `from`, or from its min offset if that is greater. Verifies checksums and tags codes.
     pub(crate) fn scan_queue(
         &self,
         topic: &str,
@@ -67,18 +67,37 @@ impl LogReader<'_> {
             return empty_scan(first_offset);
         }
         let entries = self.visible_entries(&queue, first_offset, count, read_mode)?;
-        let (mut records, lengths) = self.gather_records(&entries, limit.bytes, read_mode)?;
-        if self.log.truncations() != truncations_before {
+        self.scan_entries(&queue, first_offset, &entries, limit.bytes, truncations_before, read_mode)
+    }
+
+    /// Reads and checks the records of `entries`, the first of which is at `from`, until `max_bytes` is reached.
+    /// `truncations` is the log's count from before the entries were read.
+    pub(super) fn scan_entries(
+        &self,
+        queue: &Queue,
+        from: QueueOffset,
+        entries: &[ConsumeQueueEntry],
+        max_bytes: usize,
+        truncations: u64,
+        read_mode: ReadMode,
+    ) -> Result<QueueScan, ReadError> {
+        let (mut records, lengths) = self.gather_records(entries, max_bytes, read_mode)?;
+        let mut scan = QueueScan { entries: Vec::with_capacity(lengths.len()), next: from };
+        if self.log.truncations() != truncations {
             // The log was truncated, so the entries may now point to different records.
-            return empty_scan(first_offset);
+            return Ok(scan);
         }
-        let mut scan = QueueScan { entries: Vec::with_capacity(lengths.len()), next: first_offset };
         for (entry, len) in entries.iter().zip(lengths) {
             let bytes = records.split_to(len);
             let is_readable = match len {
                 0 if entry.is_blank() => Ok(false),
-                0 => self.check_mismatch(&queue, scan.next, entry, read_mode).map(|()| false),
-                _ => self.check_record_of(&queue, scan.next, entry, &bytes, read_mode),
+                0 => self.check_mismatch(queue, scan.next, entry, read_mode).map(|()| false),
+                _ => match self.check_record_of(queue, scan.next, entry, &bytes, read_mode) {
+                    Ok(true) => {
+                        self.check_tags_code(queue, scan.next, entry, &bytes).map(|()| true).map_err(Into::into)
+                    }
+                    other => other,
+                },
             };
             let record = match is_readable {
                 Ok(is_readable) => is_readable.then_some(bytes),

@@ -44,6 +44,13 @@ pub(crate) fn has_damaged_name(record: &[u8]) -> bool {
     })
 }
 
+/// Returns whether a record ends with the digits of its checksum, whatever the name before them.
+pub(crate) fn has_matching_digits(record: &[u8]) -> bool {
+    record.split_last_chunk::<TRAILER_BYTES>().is_some_and(|(covered, trailer)| {
+        trailer.ends_with(&trailer_for(crc32fast::hash(covered))[TRAILER_PREFIX.len()..])
+    })
+}
+
 /// Returns whether a record has a trailer that would not match even if the body were intact. The body's stored CRC
 /// stands in for the body.
 pub(crate) fn shows_damage_outside_body(record: &RecordView<'_>) -> bool {

@@ -31,6 +31,7 @@ pub(crate) const REPLACEMENT_BYTES_MAX: usize = 16 << 20;
 const HEADER_BYTES: usize = 88;
 /// Byte offset of the body CRC within a record. The following constants locate other fields in the same way.
 const CRC_AT: usize = 8;
+pub(crate) const QUEUE_ID_AT: usize = 12;
 pub(crate) const QUEUE_OFFSET_AT: usize = 20;
 pub(crate) const PHYSICAL_OFFSET_AT: usize = 28;
 pub(crate) const SYS_FLAG_AT: usize = 36;

@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use mqcontainer_env::Disk;
-use mqcontainer_protocol::filter::is_extension_address;
 use mqcontainer_protocol::ids::{PhysicalOffset, QueueOffset};
 use mqcontainer_protocol::record::{BodyCrc, RecordView};
-use mqcontainer_protocol::topic_name;
 
 use super::places::places_of;
 use super::{RepairTarget, STEP_BYTES};
@@ -35,7 +33,7 @@ impl RepairTarget<'_> {
         let check = |place| {
             let (Some(queue), Some(entry)) = (self.queue_of(place), self.entry_at(place)?) else { return Ok(false) };
             let offset = place.offset;
-            if self.is_entry_of(record, &entry) {
+            if self.reader.is_entry_of(record, &entry) {
                 return Ok(true);
             }
             if entry.is_blank() || !(queue.range().min.0..queue.written_end()).contains(&offset.0) {
@@ -57,15 +55,6 @@ impl RepairTarget<'_> {
         results.into_iter().try_fold(true, |has_all, result| Ok(result? && has_all))
     }
 
-    fn is_entry_of(&self, record: &RecordView<'_>, entry: &ConsumeQueueEntry) -> bool {
-        let expected = dispatcher::entry_of(self.options, record);
-        // The delay levels may have changed since the dispatch, but they are whole seconds.
-        let delay = entry.tags_code.saturating_sub(record.store_timestamp.0);
-        let is_due_time = record.topic == topic_name::SCHEDULE && delay >= 0 && delay % 1_000 == 0;
-        (entry.physical_offset, entry.size) == (expected.physical_offset, expected.size)
-            && (entry.tags_code == expected.tags_code || is_due_time || is_extension_address(entry.tags_code))
-    }
-
     /// Returns whether the log proves an entry right.
     fn is_intact(&self, queue: &Queue, offset: i64, entry: &ConsumeQueueEntry) -> bool {
         let log = self.reader.log;
@@ -76,7 +65,7 @@ impl RepairTarget<'_> {
         }
         let bytes = scanner::read(log, position, log.written(), len).unwrap_or_default();
         matches!(record::parse_at(&bytes, position, BodyCrc::Trust), RecordParseResult::Record(record)
-            if offset_in(queue, &record) == Some(QueueOffset(offset)) && self.is_entry_of(&record, entry))
+            if offset_in(queue, &record) == Some(QueueOffset(offset)) && self.reader.is_entry_of(&record, entry))
     }
 
     /// Takes one step in the rebuild of one listed file.

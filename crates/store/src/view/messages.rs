@@ -16,7 +16,6 @@ use crate::read::key_query::{KeyQuery, KeyRecords};
 use crate::read::message_at::MessageLookup;
 use crate::read::queue_scan::{QueueScan, ScanLimit};
 use crate::read_mode::ReadMode;
-use crate::shared::Shared;
 
 impl View {
     /// Reads messages of one queue.
@@ -36,9 +35,9 @@ impl View {
     /// As [`View::read`].
     pub fn read_batch(&self, request: &ReadRequest<'_>, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
         let archive = self.archive_reader();
-        let Shared { options, settings, .. } = &*self.shared;
+        let settings = &self.shared.settings;
         let read_from_log = || {
-            let batch = self.shared.log_reader().read_batch(request, options, settings, read_mode)?;
+            let batch = self.shared.log_reader().read_batch(request, settings, read_mode)?;
             self.check_none_skipped(request.topic, request.queue, request.from, read_mode).map(|()| batch)
         };
         self.read_across_archive(|| {

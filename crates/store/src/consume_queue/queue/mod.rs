@@ -23,10 +23,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::checksums::{Checksums, Span};
 use super::sequence::{Jump, Sequence};
 use super::tail::{Slabs, Tail};
 pub(crate) use corrections::Replacement;
 use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::topic_name;
 
 /// Size of one consume queue entry.
 pub(crate) const QUEUE_ENTRY_BYTES: usize = 20;
@@ -135,6 +137,7 @@ struct State {
     /// Queue offset after the last entry that is in a file.
     written_end: i64,
     tail: Tail,
+    checksums: Checksums,
     /// Queue offset at which the oldest file starts, or `None` if there is no file yet.
     first_file_start: Option<i64>,
     /// The offset for the next message that is appended to the log. It is normally at or above the max offset. After a
@@ -279,6 +282,7 @@ impl Queue {
             floor: QueueFloor::default(),
             written_end: on_disk.end,
             tail: Tail::default(),
+            checksums: Checksums::default(),
             first_file_start: on_disk.first_file_start,
             next_offset: on_disk.end,
             is_next_offset_preset: false,
@@ -557,7 +561,21 @@ impl Queue {
         state.tail.remove_first(entry_count);
         state.written_end += i64::try_from(entry_count).unwrap_or(0);
         state.first_file_start.get_or_insert(first_file_start);
+        // There can be millions of light queues, and few are read with a filter.
+        if !topic_name::is_lmq(&self.topic) || !state.checksums.is_empty() {
+            state.checksums.add(write.from, &write.bytes);
+        }
         entry_count
+    }
+
+    /// Returns the checksum that covers the entry at `offset`, or else the next one.
+    pub(crate) fn checksum_at_or_after(&self, offset: i64) -> Option<Span> {
+        self.state.lock().checksums.at_or_after(offset)
+    }
+
+    /// Records that the entries from `start` on, given in file format, agree with the commit log.
+    pub(crate) fn add_checksums(&self, start: i64, bytes: &[u8]) {
+        self.state.lock().checksums.add(start, bytes);
     }
 
     /// Marks the queue as deleted and returns the number of entries that it held in memory.
@@ -630,6 +648,7 @@ impl Queue {
         let mut state = self.state.lock();
         if state.truncations == truncations {
             state.first_file_start = Some(file_start);
+            state.checksums.forget_before(file_start);
         }
         state.truncations == truncations
     }
