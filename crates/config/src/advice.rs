@@ -101,6 +101,8 @@ commands! {
     Cluster resume(name) = "broker resume {name}";
     Cluster verify(name) = "broker verify {name}";
     Cluster clear_findings(name) = "broker clear-findings {name}";
+    Cluster give_up_replicas(name, address) = "broker give-up {name} --replica {address}";
+    Cluster give_up_transactions(name, group) = "broker give-up {name} --producer-group {group}";
     Cluster resync(name, address) = "broker resync {name} --replica {address}";
     Cluster keep_log(name) = "broker resync {name} --keep ADDRESS";
     Cluster keep_log_at(name, address) = "broker resync {name} --keep {address}";

@@ -204,7 +204,7 @@ families! {
     BROKER_POOL_JOBS = "mqcontainer_broker_io_pool_jobs_total" Counter Broker []
         "Jobs of the broker that the I/O pool has started.";
     TRANSACTIONS_GIVEN_UP = "mqcontainer_transactions_given_up_total" Counter Broker ["topic"]
-        "Transactions discarded because no producer resolved them within transactionCheckMax check-backs.";
+        "Transactions abandoned after transactionCheckMax check-backs, or by an operator.";
     MAILBOX_DEPTH = "mqcontainer_mailbox_depth" Gauge Broker []
         "Requests waiting in the mailbox of the broker's actor task.";
     MAILBOX_REFUSED = "mqcontainer_mailbox_refused_total" Counter Broker []

@@ -76,6 +76,8 @@ pub mod own {
     pub const FORGET_REPLICA: i32 = 990_447;
     /// Makes a replica stop reporting its current damage and losses (body/findings.rs).
     pub const CLEAR_FINDINGS: i32 = 990_461;
+    /// Makes a replica stop waiting for silent replicas or for a producer group (body/waits.rs).
+    pub const GIVE_UP: i32 = 990_495;
 
     /// Asks a container what a reload of its file would do (body/reload.rs).
     pub const PLAN_RELOAD: i32 = 990_450;

@@ -332,6 +332,7 @@ broker_table! {
         own::GET_LOG_STANDING                    | ClusterUpdate | Control | Nothing  | Local;
         own::RESYNC                              | ClusterUpdate | Control | Nothing  | Local;
         own::CLEAR_FINDINGS                      | ClusterUpdate | Control | Nothing  | Local;
+        own::GIVE_UP                             | ClusterUpdate | Control | Nothing  | Local;
 
         // Users and policies. The handler of SYNC_USERS also requires a super user.
         AUTH_CREATE_USER                         | ClusterUpdate | Control | Nothing  | Local;

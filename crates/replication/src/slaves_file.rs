@@ -14,6 +14,8 @@
 //! The line `slave-reads` means that consumers can use a slave (`slaveReadEnable`). Earlier releases ignore it too.
 //!
 //! The line `lost-data`, which they also ignore, means that the master has lost power or a table, and has not gone online since.
+//!
+//! A line such as `absent 2`, which they ignore as well, names a slave that has missed the master's last such query.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -34,6 +36,8 @@ const SLAVE_AHEAD_MARKER: &str = "slave-ahead";
 const SLAVE_READS_MARKER: &str = "slave-reads";
 /// The line of the `slaves` file for [`SlavesFile::has_lost_data`].
 const LOST_DATA_MARKER: &str = "lost-data";
+/// The start of a line of the `slaves` file for [`SlavesFile::absent_ids`].
+const ABSENT_MARKER: &str = "absent ";
 
 /// The last time that a master started from a copy of a store, such as a backup. A copy can lack any number of
 /// acknowledged messages, so slaves must not truncate their logs to match it.
@@ -50,6 +54,8 @@ pub enum Restore {
 pub struct SlavesFile {
     /// The slaves that have replicated from this master.
     pub ids: BTreeSet<BrokerId>,
+    /// The former slaves that a starting master no longer waits for. They may still have a copy of a damaged record.
+    pub absent_ids: BTreeSet<BrokerId>,
     /// Whether the master must replicate the whole log of one slave before it may write to its own log.
     pub needs_resync: bool,
     /// The slave that the master resyncs from, once part of that slave's log has arrived.
@@ -78,8 +84,10 @@ impl SlavesFile {
             restore.map(|end| end.trim().parse().map_or(Restore::Pending, |end| Restore::At(PhysicalOffset(end))));
         let has_slave_ahead = text.lines().any(|line| line == SLAVE_AHEAD_MARKER);
         let has_readable_slave = text.lines().any(|line| line == SLAVE_READS_MARKER);
+        let absent_ids = text.lines().filter_map(|line| line.strip_prefix(ABSENT_MARKER)?.parse().ok().map(BrokerId));
         SlavesFile {
             ids,
+            absent_ids: absent_ids.collect(),
             needs_resync,
             resync_source: source.filter(|_| needs_resync),
             restore,
@@ -117,6 +125,9 @@ impl SlavesFile {
         if self.has_lost_data {
             text += &format!("{LOST_DATA_MARKER}\n");
         }
+        for id in &self.absent_ids {
+            text += &format!("{ABSENT_MARKER}{id}\n");
+        }
         for id in &self.ids {
             // Writing to a string does not fail.
             let _write_result = writeln!(text, "{id}");
@@ -145,6 +156,7 @@ mod tests {
         let refusing = SlavesFile { has_slave_ahead: true, ..restored(Restore::At(PhysicalOffset(70))) };
         check(refusing, "restored 70\nslave-ahead\n1\n");
         check(SlavesFile { ids: ids(&[1]), has_lost_data: true, ..SlavesFile::default() }, "lost-data\n1\n");
+        check(SlavesFile { ids: ids(&[1]), absent_ids: ids(&[2]), ..SlavesFile::default() }, "absent 2\n1\n");
         assert_eq!(SlavesFile::from_file(b"x\n 2 \n\n"), SlavesFile { ids: ids(&[2]), ..SlavesFile::default() });
     }
 

@@ -58,7 +58,7 @@ const RULES: &[(Rights, &[i32])] = &[
     (&[(CLUSTER, "Get")], &[own::FIND_REQUESTER]),
     (&[(CLUSTER, "Update")], &[own::STEP_DOWN, own::SYNC_USERS, own::RESTORE_ENTRIES, own::READ_ARCHIVE]),
     (&[(CLUSTER, "Update")], &[own::FORGET_SLAVE, own::READ_LOG, own::VERIFY_STORE, own::CLEAR_FINDINGS]),
-    (&[(CLUSTER, "Update")], &[own::GET_LOG_STANDING, own::RESYNC]),
+    (&[(CLUSTER, "Update")], &[own::GET_LOG_STANDING, own::RESYNC, own::GIVE_UP]),
 ];
 
 /// Builds a request that names topic `T` and group `G` wherever its code can name one.

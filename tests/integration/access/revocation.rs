@@ -180,7 +180,7 @@ async fn producers_without_the_right_do_not_use_up_transaction_checks() -> TestR
     let (ann, checks) = register_producer(&fixture, "ann").await?;
     let _others = [register_producer(&fixture, "bob").await?, register_producer(&fixture, "bob").await?];
     ann.call(send_command("T", Some("TRAN_MSG\u{1}true\u{2}UNIQ_KEY\u{1}open"), "half".into())).await?;
-    until("the sender gets every check", || async { checks.count() == 3 }).await;
+    until("the sender gets every check", || async { checks.count() >= 3 }).await;
     fixture.stop().await.map(drop)
 }
 

@@ -17,6 +17,7 @@ use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, Transp
 use crate::container::controller_mode::{LONG_HEARTBEAT_TIMEOUT, find_in_role, group_tables, start};
 use crate::container::fleet::{Fleet, FleetSettings, SIZE, query_offset};
 use crate::container::metrics::until_metric_is;
+use crate::support::shell::Shell;
 use crate::support::{
     DEADLINE, TestClient, TestContainer, TestResult, broker_table, clock, free_port, send_command, until,
 };
@@ -165,6 +166,13 @@ async fn every_transaction_outcome_is_counted() -> TestResult<()> {
     until_metric_is(&running, "rocketmq_half_messages", "topic=\"T\"", &[2.0]).await;
     let body = b"transactionCheckInterval=200".to_vec().into();
     peer.call(&broker, Command { code: request::UPDATE_BROKER_CONFIG, body, ..Command::default() }).await?;
+    // No producer is connected, so only an operator can give the transactions up.
+    let shell = Shell::new(&running.namesrv);
+    let wait = "waits for producer group \"examples\" to answer the check-backs of 2 open transactions";
+    until("status names the producer group", async || shell.run("status").stdout.contains(wait)).await;
+    let advice = "broker give-up a --producer-group examples";
+    assert!(shell.run("status").stdout.contains(advice));
+    shell.ok(&format!("{advice} --yes"));
     for (name, value) in [
         ("mqcontainer_transactions_given_up_total", 2.0),
         ("rocketmq_half_messages", 0.0),

@@ -43,8 +43,8 @@ pub struct Group {
     hub: TestContainer,
     controller: String,
     pub clock: Arc<SkippingClock>,
-    /// The value of `limits.repair_wait` for replicas that start from now on.
-    pub repair_wait: &'static str,
+    /// The value of `limits.repair_wait` for replicas that start from now on, if they set it.
+    pub repair_wait: Option<&'static str>,
     pub settings: String,
     pub replicas: Vec<Replica>,
 }
@@ -96,7 +96,7 @@ impl Group {
             TestContainer::start_in(dir, if mode == Mode::Controller { &controller_table } else { "" }, |env| env)
                 .await?;
         let settings = format!("slaveReadEnable = true\n{settings}");
-        let mut group = Group { mode, hub, controller, clock: Arc::default(), repair_wait: "1h", settings, replicas };
+        let mut group = Group { mode, hub, controller, clock: Arc::default(), repair_wait: None, settings, replicas };
         for number in 0..count {
             group.start_replica(number).await?;
         }
@@ -111,7 +111,8 @@ impl Group {
 
     pub async fn start_replica(&mut self, number: usize) -> TestResult<()> {
         let replica = &mut self.replicas[number];
-        let table = format!("{}limits.repair_wait = \"{}\"\n{}", replica.table, self.repair_wait, self.settings);
+        let repair_wait = self.repair_wait.map(|wait| format!("limits.repair_wait = \"{wait}\"\n"));
+        let table = format!("{}{}{}", replica.table, repair_wait.unwrap_or_default(), self.settings);
         // With this file, a former master would relay pulls instead of reading its own log.
         crate::support::unless_deleted(std::fs::remove_file(replica.store.join("recentMaster")));
         let clock = Arc::clone(&self.clock);

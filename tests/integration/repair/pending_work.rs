@@ -205,7 +205,7 @@ async fn a_skipped_timer_is_delivered_if_it_is_repaired_before_it_is_due() -> Te
     // Without its files, the wheel reads all timers again.
     std::fs::remove_dir_all(group.replicas[0].store.join("timerlog"))?;
 
-    group.repair_wait = "1s";
+    group.repair_wait = Some("1s");
     group.start_replica(0).await?;
     group.elect(0).await?;
     group.replicas[0].send_numbered("early", Some("TIMER_DELAY_SEC\u{1}1\u{2}"), 1).await?;

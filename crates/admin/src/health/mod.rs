@@ -26,6 +26,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod verdict;
+mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -406,6 +407,7 @@ impl AdminClient {
         waiting.sort_by(|a, b| a.broker.name.cmp(&b.broker.name));
         health.add_stopped_replicas(&reports, &waiting);
         health.add_findings(reports.iter().flat_map(store::check_store));
+        health.add_findings(reports.iter().chain(&waiting).flat_map(waits::check_waits));
         health.add_findings(reports.chunk_by(|a, b| a.broker.name == b.broker.name).filter_map(restore::check_restore));
         health.add_findings(generations::check_generations(reports.iter().chain(&waiting)));
         health.add_findings(rules::check_processes(&reports, self.now()));
@@ -439,6 +441,7 @@ impl AdminClient {
             health.add_findings_of_name(&reports[0].broker.name, rules::check_brokers(reports));
         }
         health.add_findings(reports.iter().flat_map(store::check_store));
+        health.add_findings(reports.iter().flat_map(waits::check_waits));
         health.add_findings(rules::check_processes(&reports, self.now()));
         health
     }

@@ -197,7 +197,7 @@ impl Core {
             queue_ends_fetcher: QueueEndsFetcher::default(),
             condition: ConditionState::default(),
             refused_tables: Refusals::default(),
-            repair: Repair::new(loaded.slaves.ids.len()),
+            repair: Repair::default(),
             next_offsets_record_at: time.steady,
             metadata_replay: None,
             standby: StandbyState::default(),

@@ -69,7 +69,11 @@ pub(crate) fn handle(
         let decision = match header.commit_or_rollback {
             sys_flag::TRANSACTION_COMMIT => Decision::Commit,
             sys_flag::TRANSACTION_ROLLBACK => Decision::Rollback,
-            sys_flag::TRANSACTION_NONE => return Ok(ok().into()),
+            sys_flag::TRANSACTION_NONE => {
+                let scope = RecordScope::of(command);
+                transactions.on_undecided(header.tran_state_table_offset, header.commit_log_offset, &scope);
+                return Ok(ok().into());
+            }
             other => {
                 return Err(invalid(format!("commitOrRollback is {other}, expected 8 (commit), 12 (rollback) or 0")));
             }

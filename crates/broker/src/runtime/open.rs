@@ -141,7 +141,8 @@ fn try_open(
         controller_mode::forget_starts_if_copied(disk, config, mode)?;
     }
     let slaves = load_slaves(config, disk)?;
-    let has_slaves = !slaves.known.ids.is_empty() || config.replication.total > 1;
+    let has_slaves =
+        !slaves.known.ids.is_empty() || !slaves.known.absent_ids.is_empty() || config.replication.total > 1;
     let options = mqcontainer_store::Options {
         commit_offset_source,
         owner: Some((store_owner, seed)),
@@ -370,7 +371,8 @@ fn load_slaves_file(config: &Broker, disk: &dyn Disk) -> Result<SlavesFile, Star
     // The marker file requests a new resync. Record the request in the `slaves` file, and forget the slave that an
     // earlier resync copied from.
     if disk.exists(&store.resync_marker()) && !(slaves.needs_resync && slaves.resync_source.is_none()) {
-        slaves = SlavesFile { ids: slaves.ids, needs_resync: true, ..SlavesFile::default() };
+        slaves =
+            SlavesFile { ids: slaves.ids, absent_ids: slaves.absent_ids, needs_resync: true, ..SlavesFile::default() };
         // Save this before the store is emptied, or a crash could leave a master that leads with an empty log.
         save_slaves(config, disk, &slaves)?;
     }

@@ -182,9 +182,11 @@ impl Broker {
         self.values.bool("enabledAppendPropCRC")
     }
 
-    /// Returns `limits.repair_wait`: how long the repair of a damaged record waits for an unreachable replica.
+    /// Returns `limits.repair_wait`: how long readers wait for an unreachable replica that may have what this one has
+    /// lost. It is `Duration::MAX` if the key is not set.
     pub fn repair_wait(&self) -> Duration {
-        self.values.duration("limits.repair_wait")
+        const KEY: &str = "limits.repair_wait";
+        if self.values.entries.contains_key(KEY) { self.values.duration(KEY) } else { Duration::MAX }
     }
 
     /// Returns `name-id`, which distinguishes this broker from the other replicas in its group.

@@ -10,7 +10,7 @@ pub struct Transactions {
     pub timeout_millis: i64,
     /// `transactionCheckInterval`: interval between the check-backs of an open transaction.
     pub check_interval_millis: i64,
-    /// `transactionCheckMax`: number of check-backs after which a transaction is abandoned.
+    /// `transactionCheckMax`: number of check-backs that reach a producer, after which a transaction is abandoned.
     pub checks_max: i32,
 }
 

@@ -98,12 +98,12 @@ pub(super) const KEYS: &[Key] = &[
         "Let a slave correct a consumer offset that is outside its queue's range. Otherwise only the master does.",
     )
     .reloadable(),
-    Key::new(
+    Key::with_derived_default(
         "limits.repair_wait",
         millis(0, 24 * HOUR_MILLIS),
-        "30s",
-        "How long consumers wait at a damaged record for an unreachable replica that may have an intact copy. After \
-         that, they skip the record.",
+        "no limit",
+        "How long consumers wait for an unreachable replica that may have a damaged or missing message. After that, \
+         they skip the message.",
     )
     .reloadable(),
 ];

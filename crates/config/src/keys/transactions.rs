@@ -25,7 +25,7 @@ pub(super) const KEYS: &[Key] = &[
         "transactionCheckMax",
         int(0, i32::MAX as i64),
         "15",
-        "Number of check-backs after which a transaction is abandoned and its message is moved to \
+        "Number of check-backs that reach a producer, after which a transaction is abandoned and its message is moved to \
          TRANS_CHECK_MAX_TIME_TOPIC.",
     )
     .reloadable(),

@@ -58,6 +58,8 @@ pub mod topic;
 pub mod trace;
 #[doc(hidden)]
 pub mod verify;
+#[doc(hidden)]
+pub mod waits;
 
 use serde::{Deserialize, Serialize};
 

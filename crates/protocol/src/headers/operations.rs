@@ -170,6 +170,8 @@ pub mod runtime_key {
     pub const SPACE_HOLDER: &str = "spaceHolder";
     /// The damage and losses of the store, as JSON (body/findings.rs). It is absent if there are none.
     pub const STORE_FINDINGS: &str = "storeFindings";
+    /// For whom the broker waits, as JSON (body/waits.rs). It is absent if it waits for nobody.
+    pub const AWAITED: &str = "awaited";
     /// Why a master rejects sends. It is empty if the master accepts them.
     pub const SEND_REFUSAL: &str = "sendRefusal";
     /// Present if the broker applies its address rules to the caller of a request that a slave has forwarded.

@@ -29,7 +29,7 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A client without an open telemetry stream or long poll counts as gone after this long without contact, which is two
 /// missed heartbeats.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// The maximum number of concurrent visibility changes for one client's leases on one broker.
 const CONCURRENT_VISIBILITY_CHANGES_MAX: usize = 16;

@@ -13,15 +13,17 @@ use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::client::ConsumerRunningInfoRequest;
 use mqcontainer_protocol::headers::lite::UnsubscribeLite;
-use mqcontainer_protocol::headers::transaction::CheckTransactionState;
+use mqcontainer_protocol::headers::transaction::{CheckTransactionState, EndTransaction};
 use mqcontainer_protocol::record::{BodyCrc, RecordView};
+use mqcontainer_protocol::sys_flag;
 use mqcontainer_remoting::{Connection, ReplySlot, Request, Service};
 use serde_json::json;
 
 use super::Session;
+use super::maintenance::SILENCE_MAX;
 use crate::access::Access;
 use crate::api::{self, Code, TelemetryCommand, telemetry_command::Command as ClientCommand};
-use crate::brokers::command_with_body;
+use crate::brokers::{self, command_with_body};
 use crate::grpc::frames::encode_frame;
 use crate::routes::Master;
 use crate::service::rights::topic_consume_right;
@@ -62,7 +64,7 @@ enum RelayAction {
 }
 
 impl Service for TelemetryRelay {
-    fn request(&self, Request { command, reply, .. }: Request) {
+    fn request(&self, Request { command, reply, connection, .. }: Request) {
         let Some(session) = self.session.upgrade() else { return };
         let nonce = format!("{}-{}", self.master.name, command.opaque);
         match self.action_for(&session, &command, nonce.clone()) {
@@ -73,7 +75,11 @@ impl Service for TelemetryRelay {
                 let remark = Some("the client's user may not receive this request".to_owned());
                 reply.respond(Command { code: response::NO_PERMISSION, remark, ..Command::default() });
             }
-            Ok(RelayAction::Notify(client_command)) => session.send_command(client_command, None),
+            Ok(RelayAction::Notify(client_command)) => {
+                if session.send_command(client_command, None) && command.code == request::CHECK_TRANSACTION_STATE {
+                    self.confirm_check(&session, &command, &connection);
+                }
+            }
             Ok(RelayAction::Query(client_command)) => {
                 let deadline = self.clock.monotonic() + CLIENT_RESPONSE_TIMEOUT;
                 session.send_command(client_command, Some(PendingRequest { nonce, reply, deadline }));
@@ -93,6 +99,32 @@ impl Service for TelemetryRelay {
 }
 
 impl TelemetryRelay {
+    /// Tells the broker that a check-back has reached a producer, by answering it without a decision. The broker counts
+    /// only answered check-backs, and a gRPC client that cannot decide sends nothing.
+    fn confirm_check(&self, session: &Session, check: &Command, link: &Connection) {
+        // An open stream alone does not show that the client runs.
+        let is_in_contact = self.clock.monotonic() <= session.state.lock().last_contact + SILENCE_MAX;
+        let Some(check) = CheckTransactionState::decode(&check.ext).ok().filter(|_| is_in_contact) else { return };
+        let topic = check.topic.unwrap_or_default();
+        let header = EndTransaction {
+            topic: check.topic,
+            producer_group: topic,
+            tran_state_table_offset: check.tran_state_table_offset,
+            commit_log_offset: check.commit_log_offset,
+            commit_or_rollback: sys_flag::TRANSACTION_NONE,
+            from_transaction_check: true,
+            msg_id: check.msg_id.unwrap_or_default(),
+            transaction_id: check.transaction_id,
+            broker_name: check.broker_name,
+        };
+        let mut answer = brokers::command(request::END_TRANSACTION, |ext| header.encode(ext));
+        let requester = session.requester_for(Right::publish(topic));
+        if self.access.authorize_and_sign_from_cache(&requester, &self.master, &mut answer).is_ok() {
+            // If this is lost, the broker only repeats the check-back.
+            let _push_result = link.push(answer);
+        }
+    }
+
     /// Returns whether the session's user may receive a command now. If the command contains a message, the user needs
     /// a right on the message's topic: Pub for a transaction check, and Sub for a message to consume.
     fn may_receive(&self, session: &Session, command: &ClientCommand) -> bool {
@@ -174,14 +206,16 @@ impl Session {
 
     /// Queues a command for the client. The command is dropped if the outbox is full. That is safe, because a broker
     /// repeats a transaction check-back, and an admin tool's query fails with an error. If too many requests already
-    /// await a response, the command is sent but `pending` is dropped, so the broker receives an error.
-    fn send_command(&self, client_command: ClientCommand, pending: Option<PendingRequest>) {
+    /// await a response, the command is sent but `pending` is dropped, so the broker receives an error. Returns whether
+    /// the command was queued.
+    fn send_command(&self, client_command: ClientCommand, pending: Option<PendingRequest>) -> bool {
         let frame = encode_frame(&TelemetryCommand { status: Some(Code::Ok.into()), command: Some(client_command) });
         let mut state = self.state.lock();
         let is_queued = state.outbox().is_some_and(|outbox| outbox.push(frame));
         if is_queued && state.pending_requests.len() < PENDING_REQUESTS_MAX {
             state.pending_requests.extend(pending);
         }
+        is_queued
     }
 
     /// Builds Java's `ConsumerRunningInfo`, with only the properties that `mqadmin consumerStatus` requires.

@@ -105,6 +105,8 @@ async fn open_and_abandoned_transactions_are_committed_or_rolled_back() {
         let cluster = Cluster::start(1, settings, "").await;
         cluster.create_topic(TOPIC, "TRANSACTION", 1, READ_WRITE).await;
         let client = cluster.client("c").await;
+        // Only check-backs that reach a producer count. Like a stock client that cannot decide, this one sends no answer.
+        let _telemetry = client.open_telemetry(producer_settings()).await;
         for (outcome, resolution) in
             [("committed", TransactionResolution::Commit), ("rolled_back", TransactionResolution::Rollback)]
         {

@@ -3,6 +3,8 @@
 //! A slave gets them with its ordinary sync. An elected master hands over. It also fetches lost offsets itself, because
 //! its slaves must sync with it before they can take over, and would thereby lose their own.
 
+use std::time::Duration;
+
 use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::condition::Impairment;
 use mqcontainer_protocol::body::oversized;
@@ -18,6 +20,9 @@ use crate::messages::action::{Action, AfterCall};
 use crate::tables::metadata::persistence::MetadataFile;
 use crate::tables::offsets::ConsumerOffsets;
 
+/// Without `limits.repair_wait`, how long a master that has lost tables waits to be replaced while all replicas respond.
+const HANDOVER_WAIT_MILLIS: i64 = 30_000;
+
 impl Core {
     /// Compares this replica with the others, and passes the result to its elections and its readers.
     pub(crate) fn advance_condition(&mut self, actions: &mut Vec<Action>) {
@@ -30,6 +35,9 @@ impl Core {
         }
         let Core { ha, context, .. } = self;
         ha.guard_old_messages(context);
+        if has_new_reports {
+            ha.log_awaited_replicas(context);
+        }
         let impairment = ha.impairment(context);
         let lacks_data = matches!(impairment, Some(Impairment::Lacks(_)));
         if std::mem::replace(&mut ha.condition.last_impairment, impairment) != impairment
@@ -51,8 +59,12 @@ impl Core {
         let survey = self.ha.condition.survey.as_ref();
         let source = survey.and_then(|survey| survey.source_of_tables()).map(str::to_owned);
         let may_have_source = survey.is_some_and(|survey| survey.reports().iter().any(|it| !it.has_lost_tables));
-        let waited = self.ha.term_state.promoted_at.map_or(0, |at| self.context.time.steady.since(at));
-        let is_overdue = waited >= millis(self.context.config.repair_wait());
+        let promoted_at = self.ha.term_state.promoted_at;
+        let (since, wait_millis) = match self.context.config.repair_wait() {
+            Duration::MAX => (promoted_at.max(survey.and_then(|survey| survey.awaited_at())), HANDOVER_WAIT_MILLIS),
+            limit => (promoted_at, millis(limit)),
+        };
+        let is_overdue = since.map_or(0, |at| self.context.time.steady.since(at)) >= wait_millis;
         for file in self.ha.condition.lost_tables.clone() {
             if let (Some(address), Some(command)) = (source.clone(), offsets_request(file)) {
                 if self.ha.condition.requested_tables.insert(file) {

@@ -17,7 +17,7 @@ use crate::engine::core::Core;
 use crate::features::admin::query_message::Query;
 use crate::handlers::admin::cleanup::{clean_unused_topics, clear_findings, schedule_cleanup};
 use crate::handlers::admin::{
-    broker_config, consume_queue, group_progress, retention_info, runtime_info, stats, trace,
+    broker_config, consume_queue, group_progress, retention_info, runtime_info, stats, trace, waits,
 };
 use crate::handlers::clients::broker_to_client::{consume_directly, forward_consumer_status, forward_running_info};
 use crate::handlers::ha::replication::admin::exchange_ha_info;
@@ -124,6 +124,7 @@ impl Core {
             }
             request::CLEAN_EXPIRED_CONSUMEQUEUE => Ok(schedule_cleanup(&self.context, CleanupTarget::Queues, actions)),
             request::DELETE_EXPIRED_COMMITLOG => Ok(schedule_cleanup(&self.context, CleanupTarget::Log, actions)),
+            own::GIVE_UP => Ok(waits::give_up(&mut self.ha, &mut self.transactions, &self.context, command)?.into()),
             own::CLEAR_FINDINGS => Ok(clear_findings(&self.context)),
             request::CLEAN_UNUSED_TOPIC => {
                 Ok(clean_unused_topics(&self.metadata, &mut self.stats, &self.context, actions))
@@ -184,6 +185,7 @@ impl Core {
             pending_work: self.pending_work().count(None),
             held_expiry: retention_info::held_expiry_fields(retention_sweeps, lite, metadata, context),
             send_refusal: ha.send_refusal(context, self.store_failure.as_deref()),
+            awaited: waits::awaited(ha, &self.transactions, context),
         };
         runtime_info::runtime_info(schedule, stats, ha, context, &status)
     }

@@ -1,13 +1,15 @@
 //! What a replica knows about its own losses and about the condition of the others. This file does no I/O.
 //!
 //! Only a replica that has lost something surveys the others, so a healthy group sends nothing. One that does not
-//! respond keeps its last report for `limits.repair_wait`, or counts as healthy for that long if it has none.
+//! respond keeps its last report for `limits.repair_wait`, or counts as healthy for that long if it has none. Without
+//! that key, the wait ends only when an operator gives the replica up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use mqcontainer_protocol::body::condition::{Condition, Impairment, Lack, Participation};
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
 
+use super::silent_replicas::SilentReplicas;
 use crate::tables::metadata::persistence::MetadataFile;
 
 /// The pause between two rounds of a survey.
@@ -73,6 +75,12 @@ pub(crate) struct ConditionSurvey {
     disk_fault_since: Option<Moment>,
     awaits_disk: bool,
     reports: Vec<Condition>,
+    /// The replicas that the last round has waited for in vain.
+    awaited: SilentReplicas,
+    /// When a round last did so.
+    awaited_at: Option<Moment>,
+    /// Whether an operator has given them up. That holds until all replicas have responded and have working disks.
+    has_given_up: bool,
 }
 
 impl ConditionSurvey {
@@ -85,11 +93,29 @@ impl ConditionSurvey {
             disk_fault_since: None,
             awaits_disk: false,
             reports: vec![Condition::default()],
+            awaited: SilentReplicas::default(),
+            awaited_at: None,
+            has_given_up: false,
         }
     }
 
     pub(crate) fn reports(&self) -> &[Condition] {
         &self.reports
+    }
+
+    /// Returns the awaited replicas, which are silent or report a full or stalled disk.
+    pub(crate) fn awaited(&self) -> &SilentReplicas {
+        &self.awaited
+    }
+
+    /// Returns when a replica was last awaited.
+    pub(crate) fn awaited_at(&self) -> Option<Moment> {
+        self.awaited_at
+    }
+
+    /// Makes the next round stop waiting for the awaited replicas, if there are any.
+    pub(crate) fn give_up(&mut self) {
+        self.has_given_up |= !std::mem::take(&mut self.awaited).is_empty();
     }
 
     /// Returns whether a replica that cannot take over yet may have older messages than `own`. One whose disk is full or
@@ -136,17 +162,25 @@ impl ConditionSurvey {
     }
 
     fn end_round(&mut self, now: Moment, expected: usize, wait_millis: i64) {
+        let wait_millis = if self.has_given_up { 0 } else { wait_millis };
         let is_incomplete = self.peers.values().filter(|peer| peer.has_responded).count() < expected;
         self.incomplete_since = is_incomplete.then(|| self.incomplete_since.unwrap_or(now));
         self.awaits_replica = self.incomplete_since.is_some_and(|since| now.since(since) < wait_millis);
         self.peers.retain(|_, peer| peer.has_responded || self.awaits_replica);
         self.reports = self.peers.values().filter_map(|peer| peer.report).collect();
+        let has_unlisted = self.awaits_replica && self.peers.len() < expected;
         // A replica's log only shrinks at its start, so its last report says the most that it can have.
         self.awaits_replica &= self.reports.len() < expected;
         self.reports.extend(self.awaits_replica.then(Condition::default));
         let has_disk_fault = self.reports.iter().any(|report| report.is_disk_unhealthy);
         self.disk_fault_since = has_disk_fault.then(|| self.disk_fault_since.unwrap_or(now));
         self.awaits_disk = self.disk_fault_since.is_some_and(|since| now.since(since) < wait_millis);
+        let is_awaited =
+            |peer: &Peer| !peer.has_responded || self.awaits_disk && peer.report.is_some_and(|it| it.is_disk_unhealthy);
+        let addresses = self.peers.iter().filter(|(_, peer)| is_awaited(peer)).map(|(address, _)| address.clone());
+        self.awaited = SilentReplicas { addresses: addresses.collect(), has_unlisted };
+        self.awaited_at = if self.awaited.is_empty() { self.awaited_at } else { Some(now) };
+        self.has_given_up &= is_incomplete || has_disk_fault;
         self.phase = Phase::PausedUntil(now.plus(SURVEY_INTERVAL_MILLIS));
     }
 
@@ -179,8 +213,12 @@ mod tests {
 
     /// Runs a round in a group whose other replicas are `a` and `b`.
     fn run_round(survey: &mut ConditionSurvey, now: i64, reports: [Option<Condition>; 2]) {
+        run_round_with_limit(survey, now, reports, WAIT_MILLIS);
+    }
+
+    fn run_round_with_limit(survey: &mut ConditionSurvey, now: i64, reports: [Option<Condition>; 2], wait_millis: i64) {
         loop {
-            match survey.next_step(Moment(now), 2, WAIT_MILLIS) {
+            match survey.next_step(Moment(now), 2, wait_millis) {
                 Step::FindReplicas => survey.on_replicas_found(&["a", "b"].map(String::from).into()),
                 Step::Query(peers) => {
                     peers.iter().for_each(|it| survey.on_response(it, reports[usize::from(it == "b")]))
@@ -207,6 +245,22 @@ mod tests {
         assert_eq!(survey.reports(), [a, b]);
         run_round(&mut survey, 4 * WAIT_MILLIS, [Some(a), None]);
         assert_eq!(survey.reports(), [a]);
+    }
+
+    #[test]
+    fn without_a_limit_a_silent_replica_is_awaited_until_an_operator_gives_it_up() {
+        const DAY_MILLIS: i64 = 86_400_000;
+        let (mut survey, a) = (ConditionSurvey::new(Moment(0)), ending_at(1));
+        let awaited_on = |survey: &mut ConditionSurvey, day: i64, b| {
+            run_round_with_limit(survey, day * DAY_MILLIS, [Some(a), b], i64::MAX);
+            Vec::from_iter(survey.awaited().addresses.clone())
+        };
+        assert_eq!(awaited_on(&mut survey, 30, None), ["b"]);
+        assert!(survey.awaits_longer_log(&a));
+        survey.give_up();
+        assert!(awaited_on(&mut survey, 31, None).is_empty() && !survey.awaits_longer_log(&a));
+        assert!(awaited_on(&mut survey, 32, Some(a)).is_empty());
+        assert_eq!(awaited_on(&mut survey, 33, None), ["b"]);
     }
 
     #[test]

@@ -29,6 +29,7 @@ pub mod generation;
 pub mod member_group;
 pub(crate) mod repair;
 pub mod replication;
+pub(crate) mod silent_replicas;
 pub mod slave_sync;
 pub mod state_error;
 pub(crate) mod term_state;

@@ -48,12 +48,8 @@ pub(super) struct Checker {
     /// The checks to send, each with its half message (normally a new copy) and that message's location in the store. A
     /// check is sent once its message is dispatched.
     pending_checks: VecDeque<(NewMessage, Appended)>,
-    /// The number of rounds that sent checks without making a copy. `next_check` rotates through a group's producers by
-    /// the half message's check count, but only a copy increases that count. Adding this number keeps the rotation
-    /// going.
-    rounds_without_copy: usize,
-    /// Whether the current round has sent a check without making a copy.
-    has_checked_without_copy: bool,
+    /// The number of finished check rounds, by which `next_check` rotates through a group's producers.
+    finished_rounds: usize,
 }
 
 /// A check round or a rescue round. It proceeds in steps, each of which reads and handles a batch of half messages.
@@ -97,9 +93,14 @@ impl Checker {
         self.pending_checks.push_back((copy, appended.clone()));
     }
 
+    /// Brings the next check round forward. A round that is running finishes first, and then the usual interval applies.
+    pub(super) fn begin_round_at(&mut self, due: Moment) {
+        self.next_check_round = self.next_check_round.min(due);
+    }
+
     fn finish_round(&mut self, context: &BrokerContext) {
         if self.running.take().is_some_and(|round| !round.is_rescue) {
-            self.rounds_without_copy += usize::from(std::mem::take(&mut self.has_checked_without_copy));
+            self.finished_rounds += 1;
             self.next_check_round = context.time.steady.plus(context.config.transactions.check_interval_millis);
         }
     }
@@ -236,10 +237,13 @@ impl Transactions {
                 Some(Err(_)) if self.role == TransactionRole::Master => continue,
                 Some(Err(_)) => return self.checker.finish_round(context),
             };
+            let is_repeated =
+                !is_rescue && stored_half.as_ref().is_some_and(|half| self.note_unanswered_check(context, half));
+            let is_given_up = self.table.get(offset).is_some_and(OpenHalf::is_given_up);
             match (self.role, stored_half) {
                 (TransactionRole::ActingMaster, Some(stored_half)) => self.escape_half(context, stored_half, effects),
                 (TransactionRole::ActingMaster, None) => self.remove_open_half(offset),
-                (_, Some(stored_half)) if !is_rescue && free_bytes == 0 => {
+                (_, Some(stored_half)) if !is_rescue && !is_given_up && (is_repeated || free_bytes == 0) => {
                     self.check_without_copy(context, stored_half)
                 }
                 (_, stored_half) => self.copy_forward_or_give_up(context, offset, stored_half, effects),
@@ -247,18 +251,19 @@ impl Transactions {
         }
     }
 
-    /// Queues a check without copying the half message, to leave the remaining disk space for the producers' decisions.
+    /// Queues a check without copying the half message: to repeat one that has reached nobody, or to leave the remaining
+    /// disk space for the producers' decisions.
     fn check_without_copy(&mut self, context: &BrokerContext, StoredHalf { offset, message, .. }: StoredHalf) {
         if let Some(half) = self.table.get(offset).filter(|_| !is_immune(context, &message)) {
             let (physical, store_time) = (half.physical, context.time.wall);
             let location =
                 Appended { queue_offset: offset, physical_offsets: [physical].into(), end: physical, store_time };
             self.checker.queue_check(message, &location);
-            self.checker.has_checked_without_copy = true;
         }
     }
 
-    /// Copies a half message to the end of the commit log, or gives up on its transaction after too many checks.
+    /// Copies a half message to the end of the commit log, or gives up on its transaction after too many checks or at an
+    /// operator's request.
     /// `stored_half` is `None` if the half message is gone or already committed, or its topic was deleted. In that
     /// case, only the op record that ends the transaction is written.
     fn copy_forward_or_give_up(
@@ -278,11 +283,15 @@ impl Transactions {
                 effects,
             );
         };
-        let checks: i32 = records::property(&message, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
+        let sent_checks: i32 = records::property(&message, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
+        let unanswered = removed_half.as_ref().is_some_and(|half| half.has_unanswered_check);
+        let checks = sent_checks.saturating_sub(i32::from(unanswered)).max(0);
         let sends_check = !self.checker.running.is_some_and(|round| round.is_rescue) && !is_immune(context, &message);
-        if sends_check && checks >= context.config.transactions.checks_max {
+        let is_ordered = removed_half.as_ref().is_some_and(OpenHalf::is_given_up);
+        if is_ordered || sends_check && checks >= context.config.transactions.checks_max {
             let TransactionProperties { topic, id, group, .. } = TransactionProperties::parse(&message.properties);
-            tracing::warn!(broker = %context.label, topic, id, group, checks, "transaction given up after too many checks; its message is moved to TRANS_CHECK_MAX_TIME_TOPIC");
+            let cause = if is_ordered { "at an operator's request" } else { "after too many checks" };
+            tracing::warn!(broker = %context.label, topic, id, group, checks, "transaction given up {cause}; its message is moved to TRANS_CHECK_MAX_TIME_TOPIC");
             return self.write(
                 context,
                 Some(records::to_given_up(context, message)),
@@ -319,11 +328,7 @@ impl Transactions {
             {
                 // Each check of a transaction goes to the next producer of the group, because perhaps only one producer
                 // knows the outcome.
-                let checks: usize = records::property(&copy, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
-                let member_index = usize::try_from(copy.born.0)
-                    .unwrap_or(0)
-                    .wrapping_add(checks)
-                    .wrapping_add(self.checker.rounds_without_copy);
+                let member_index = usize::try_from(copy.born.0).unwrap_or(0).wrapping_add(self.checker.finished_rounds);
                 return Some((records::property(&copy, key::PRODUCER_GROUP).to_owned(), member_index, command));
             }
         }

@@ -24,6 +24,7 @@
 //! - The record that replaces a half message (a copy or the committed message) is written before its op record, in the
 //!   same append.
 //! - A committed message finishes its half message even if the op record is missing.
+//! - Only a check-back that has reached a producer counts towards the limit (`unanswered.rs`).
 //! - The checkpoint offsets never pass a transaction whose commit or rollback could still be lost.
 //!
 //! `Transactions` does not depend on the topic table, on clients, or on how the broker's role is decided.
@@ -38,6 +39,7 @@ mod replay;
 mod table;
 #[cfg(test)]
 pub(crate) mod tests;
+mod unanswered;
 
 use std::sync::Arc;
 
@@ -287,10 +289,17 @@ impl Transactions {
             (WriteKind::Rollback { topic, .. }, _) => self.table.metrics.counts_mut(&topic).rollbacks += 1,
             (WriteKind::GiveUp(_), Some(half)) => self.table.metrics.counts_mut(&half.topic).discarded += 1,
             (WriteKind::Copy { copy, fingerprint, sends_check }, closed_half) => {
+                let wait = closed_half.as_ref().and_then(|half| half.wait.clone());
                 let topic =
                     closed_half.map_or_else(|| records::property(&copy, key::REAL_TOPIC).into(), |half| half.topic);
                 let half = self.new_half(topic, appended, context.time.steady);
-                self.table.insert(OpenHalf { fingerprint: Some(fingerprint), is_copy: true, ..half });
+                self.table.insert(OpenHalf {
+                    fingerprint: Some(fingerprint),
+                    is_copy: true,
+                    has_unanswered_check: sends_check,
+                    wait,
+                    ..half
+                });
                 if sends_check {
                     self.checker.queue_check(*copy, appended);
                 }

@@ -214,6 +214,8 @@ impl Transactions {
             fingerprint: Some(replayed.fingerprint),
             is_copy: replayed.is_copy,
             is_replayed: true,
+            // Answers are not logged.
+            has_unanswered_check: replayed.is_copy,
             ..half
         });
     }

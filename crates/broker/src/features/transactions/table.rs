@@ -37,8 +37,20 @@ pub(super) struct OpenHalf {
     pub(super) is_copy: bool,
     /// Whether the half message was recovered from the commit log when this broker started or changed its role.
     pub(super) is_replayed: bool,
+    /// Whether the check count of this half message includes a check-back that is not known to have reached a producer.
+    pub(super) has_unanswered_check: bool,
+    /// Set once a round has found the previous check-back unanswered.
+    pub(super) wait: Option<Wait>,
     /// The message to store on commit, if it is still in memory.
     pub(super) cached: Option<Box<ParsedHalf>>,
+}
+
+/// A transaction's wait for a producer. It passes to each copy of the half message.
+#[derive(Clone, Debug)]
+pub(super) struct Wait {
+    group: Arc<str>,
+    /// Whether an operator has given the transaction up, which the next round carries out.
+    is_given_up: bool,
 }
 
 impl OpenHalf {
@@ -57,8 +69,14 @@ impl OpenHalf {
             fingerprint: None,
             is_copy: false,
             is_replayed: false,
+            has_unanswered_check: false,
+            wait: None,
             cached: None,
         }
+    }
+
+    pub(super) fn is_given_up(&self) -> bool {
+        self.wait.as_ref().is_some_and(|wait| wait.is_given_up)
     }
 
     fn cached_bytes(&self) -> usize {
@@ -71,6 +89,8 @@ pub(super) struct OpenHalfTable {
     open: BTreeMap<QueueOffset, OpenHalf>,
     by_fingerprint: BTreeSet<(Fingerprint, QueueOffset)>,
     cached_bytes: usize,
+    /// The number of half messages that wait for each producer group.
+    awaited_groups: BTreeMap<Arc<str>, u64>,
     pub(super) metrics: TransactionMetrics,
 }
 
@@ -121,6 +141,43 @@ impl OpenHalfTable {
         Some(cached)
     }
 
+    pub(super) fn awaited_groups(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.awaited_groups.iter().map(|(group, count)| (&**group, *count))
+    }
+
+    /// Records that a half message waits for `group`. Returns whether it is the first one to do so.
+    pub(super) fn begin_wait(&mut self, offset: QueueOffset, group: &str) -> bool {
+        let Some(half) = self.open.get_mut(&offset).filter(|half| half.wait.is_none()) else { return false };
+        let group = self.awaited_groups.get_key_value(group).map_or_else(|| group.into(), |(name, _)| Arc::clone(name));
+        half.wait = Some(Wait { group: Arc::clone(&group), is_given_up: false });
+        let count = self.awaited_groups.entry(group).or_default();
+        *count += 1;
+        *count == 1
+    }
+
+    /// Records that the latest check-back of a half message has reached a producer.
+    pub(super) fn on_check_answered(&mut self, offset: QueueOffset) {
+        let Some(half) = self.open.get_mut(&offset) else { return };
+        half.has_unanswered_check = false;
+        if let Some(wait) = half.wait.take() {
+            self.uncount_wait(&wait);
+        }
+    }
+
+    /// Marks the half messages that wait for `group` as given up, and returns their number.
+    pub(super) fn give_up_group(&mut self, group: &str) -> u64 {
+        let waits = self.open.values_mut().filter_map(|half| half.wait.as_mut());
+        waits.filter(|wait| *wait.group == *group).for_each(|wait| wait.is_given_up = true);
+        self.awaited_groups.get(group).copied().unwrap_or(0)
+    }
+
+    fn uncount_wait(&mut self, wait: &Wait) {
+        match self.awaited_groups.get_mut(&wait.group) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(self.awaited_groups.remove(&wait.group)),
+        }
+    }
+
     /// Adds a half message. Its cached message is dropped if the cache is full.
     pub(super) fn insert(&mut self, mut half: OpenHalf) {
         half.cached.take_if(|_| self.cached_bytes >= CACHE_BYTES_MAX);
@@ -128,6 +185,9 @@ impl OpenHalfTable {
         self.metrics.counts_mut(&half.topic).open += 1;
         if let Some(fingerprint) = half.fingerprint {
             self.by_fingerprint.insert((fingerprint, half.offset));
+        }
+        if let Some(wait) = &half.wait {
+            *self.awaited_groups.entry(Arc::clone(&wait.group)).or_default() += 1;
         }
         self.open.insert(half.offset, half);
     }
@@ -138,6 +198,9 @@ impl OpenHalfTable {
         self.metrics.counts_mut(&half.topic).open -= 1;
         if let Some(fingerprint) = half.fingerprint {
             self.by_fingerprint.remove(&(fingerprint, offset));
+        }
+        if let Some(wait) = &half.wait {
+            self.uncount_wait(wait);
         }
         Some(half)
     }

@@ -11,3 +11,4 @@ pub(crate) mod retention_info;
 pub(crate) mod runtime_info;
 pub(crate) mod stats;
 pub(crate) mod trace;
+pub(crate) mod waits;

@@ -11,6 +11,7 @@ use std::fmt::Display;
 
 use mqcontainer_protocol::body::findings::StoreFindings;
 use mqcontainer_protocol::body::stats::KvTable;
+use mqcontainer_protocol::body::waits::Awaited;
 use mqcontainer_protocol::codes::version;
 use mqcontainer_protocol::command::ExtFields;
 use mqcontainer_protocol::headers::operations::{HeldExpiryFields, PendingWorkFields, runtime_key};
@@ -44,6 +45,7 @@ pub(crate) struct OwnStatus<'a> {
     pub held_expiry: Option<HeldExpiryFields>,
     /// Why the broker rejects sends, if it does.
     pub send_refusal: Option<&'a str>,
+    pub awaited: Awaited,
 }
 
 /// Collects the runtime statistics. One value, the store time of the oldest message, may have to be read from disk, so
@@ -86,6 +88,9 @@ fn add_own_keys(ha: &HaState, context: &BrokerContext, status: &OwnStatus<'_>, t
     let findings = context.view.reported_findings();
     if findings != StoreFindings::default() {
         table.insert(runtime_key::STORE_FINDINGS, serde_json::json!(findings));
+    }
+    if status.awaited != Awaited::default() {
+        table.insert(runtime_key::AWAITED, serde_json::json!(status.awaited));
     }
     table.insert(runtime_key::CONDITION, serde_json::json!(ha.condition(context)));
     table.insert(runtime_key::DISK_STATE, serde_json::json!(context.disk_state()));

@@ -2,6 +2,7 @@
 //! broker's role allows. Reactions that change other features are in `engine/ha/`.
 
 pub(crate) mod acting_master;
+mod awaited_replicas;
 pub(crate) mod condition;
 pub(crate) mod controller_mode;
 pub(crate) mod dledger;

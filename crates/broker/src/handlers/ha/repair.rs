@@ -53,7 +53,7 @@ impl HaState {
             findings: &findings,
             log_start: view.log_range().0,
             segment_bytes: view.segment_bytes(),
-            expected_replicas: self.other_replica_count(context),
+            expected_replicas: self.copy_holder_count(context),
             wait_millis: millis(context.config.repair_wait()),
             is_repairing_files: view.file_faults().is_progressing,
         };
@@ -66,6 +66,7 @@ impl HaState {
                 Step::Dismiss(id) => view.dismiss_finding(id),
             }
         }
+        self.log_awaited_replicas(context);
     }
 
     fn describe_group_to_store(&self, context: &BrokerContext) {
@@ -100,9 +101,17 @@ impl HaState {
         }
     }
 
+    /// Like `other_replica_count`, but no number of replicas is enough until the Controller has told it.
+    fn copy_holder_count(&self, context: &BrokerContext) -> usize {
+        match self.controller_replica() {
+            Some(replica) if !replica.has_assignment() => usize::MAX,
+            _ => self.other_replica_count(context),
+        }
+    }
+
     fn slave_count(&self, context: &BrokerContext) -> usize {
         let configured = (context.config.replication.total as usize).saturating_sub(1);
-        self.group.slaves.ids().count().max(self.repair.slaves_at_start).max(configured)
+        self.group.slaves.copy_holders().count().max(configured)
     }
 
     /// Returns whether equal epochs do not prove that this log has the same records as the group's.
@@ -268,7 +277,7 @@ fn skip(context: &BrokerContext, finding: &DamagedRange) {
     context.view.skip_finding(finding.id);
 }
 
-fn decode<T: DeserializeOwned>(command: &Command) -> Result<T, Error> {
+pub(crate) fn decode<T: DeserializeOwned>(command: &Command) -> Result<T, Error> {
     serde_json::from_slice(&command.body.to_bytes())
         .map_err(|error| Error::InvalidParameter { reason: error.to_string() })
 }

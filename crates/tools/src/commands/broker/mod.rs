@@ -5,6 +5,7 @@ mod candidate;
 mod container;
 mod drain;
 mod findings;
+mod give_up;
 mod lost_host;
 pub(super) mod masters;
 mod replicas;
@@ -79,6 +80,8 @@ enum Action {
         /// The broker name
         name: String,
     },
+    /// Stop waiting for replicas or producers that do not answer, and give up the messages that depend on them
+    GiveUp(give_up::Arguments),
 }
 
 // The options of an action that asks before it changes something.
@@ -134,6 +137,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         Action::Verify(arguments) => verify::verify(arguments, admin, out).await,
         Action::Resync(arguments) => resync::run(arguments, admin, out).await,
         Action::ClearFindings { name } => findings::clear(&name, admin, out).await,
+        Action::GiveUp(arguments) => give_up::run(arguments, admin, out).await,
     }
 }
 

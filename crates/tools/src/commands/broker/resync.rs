@@ -49,8 +49,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     out.show(&json!({ "name": name, "kept": plan.kept.address, "resynced": resynced }), |_| Ok(()))
 }
 
-/// An address is taken as it is, because a replica with a conflicting log may be unknown to the NameServers.
-async fn address_of(wanted: &str, name: &str, admin: &AdminClient) -> Result<String, Error> {
+/// An address is taken as it is, because a replica that cannot serve may be unknown to the NameServers.
+pub(super) async fn address_of(wanted: &str, name: &str, admin: &AdminClient) -> Result<String, Error> {
     if HostPort::split(wanted).is_complete() {
         return Ok(wanted.to_owned());
     }

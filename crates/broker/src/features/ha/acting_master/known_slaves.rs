@@ -23,23 +23,37 @@ impl KnownSlaves {
         self.current.ids.iter().copied()
     }
 
+    /// Returns the slaves that may have a copy of this master's records: those of `ids`, and the absent ones.
+    pub(crate) fn copy_holders(&self) -> impl Iterator<Item = BrokerId> {
+        self.current.ids.union(&self.current.absent_ids).copied()
+    }
+
     /// Records a slave that has started to replicate.
     pub(crate) fn add(&mut self, slave: BrokerId) {
         self.current.ids.insert(slave);
+        self.current.absent_ids.remove(&slave);
     }
 
     /// Forgets a slave that will not return.
     pub(crate) fn remove(&mut self, slave: BrokerId) {
         self.current.ids.remove(&slave);
+        self.current.absent_ids.remove(&slave);
     }
 
     /// Keeps only the slaves whose logs the master compared with its own, and ends a pending resync. Called when the
     /// master starts its new epoch. From then on it writes new messages, so it can no longer recover lost ones from the
-    /// slaves that it did not compare with.
+    /// slaves that it did not compare with. Those become absent.
     pub(crate) fn keep_only_compared(&mut self, compared: &BTreeSet<BrokerId>) {
         let SlavesFile { restore, has_readable_slave, has_lost_data, .. } = self.current;
-        self.current =
-            SlavesFile { ids: compared.clone(), restore, has_readable_slave, has_lost_data, ..SlavesFile::default() };
+        let absent_ids = self.copy_holders().filter(|slave| !compared.contains(slave)).collect();
+        self.current = SlavesFile {
+            ids: compared.clone(),
+            absent_ids,
+            restore,
+            has_readable_slave,
+            has_lost_data,
+            ..SlavesFile::default()
+        };
     }
 
     /// Records that the master has fetched the tables of its slaves, which it does after it has begun its epoch.
@@ -109,6 +123,9 @@ mod tests {
         assert_eq!(known.begin_write(Moment(1_000)).as_deref(), Some("1\n2\n"));
         known.on_written(Moment(1_000), true);
         known.keep_only_compared(&BTreeSet::from([BrokerId(2)]));
-        assert_eq!(known.begin_write(Moment(1_000)).as_deref(), Some("2\n"));
+        assert_eq!(known.begin_write(Moment(1_000)).as_deref(), Some("absent 1\n2\n"));
+        assert_eq!(Vec::from_iter(known.copy_holders()), [BrokerId(1), BrokerId(2)]);
+        known.remove(BrokerId(1));
+        assert_eq!(Vec::from_iter(known.copy_holders()), [BrokerId(2)]);
     }
 }

@@ -27,9 +27,8 @@ pub(crate) struct Repair {
     pub(crate) has_java_leader: bool,
     /// The addresses from the slaves' handshakes, which are known even without a NameServer.
     pub(crate) slave_addresses: BTreeMap<BrokerId, String>,
-    /// The number of slaves that a configured master knew at its start. It forgets those that miss its pre-online
-    /// phase.
-    pub(crate) slaves_at_start: usize,
+    /// The replicas that the log has last named as awaited.
+    pub(crate) logged_wait: Vec<String>,
     /// The revision of the findings that the schedule has last seen.
     pub(crate) damage_revision: u64,
     /// The log's truncation count when the running request was sent.
@@ -37,10 +36,6 @@ pub(crate) struct Repair {
 }
 
 impl Repair {
-    pub(crate) fn new(slaves_at_start: usize) -> Repair {
-        Repair { slaves_at_start, ..Repair::default() }
-    }
-
     pub(crate) fn on_slave_handshake(&mut self, slave: BrokerId, address: Option<&str>) {
         self.slave_addresses.extend(address.map(|address| (slave, address.to_owned())));
         if self.slave_addresses.len() > REPLICAS_MAX {

@@ -10,6 +10,7 @@ use mqcontainer_store::{Compared, DamageKind, DamageStatus, DamagedRange};
 
 use super::scans::InspectedWindow;
 use super::verification::{Verification, WindowComparison};
+use crate::features::ha::silent_replicas::SilentReplicas;
 
 /// The interval between lookups of the replicas, and between attempts to reach one, while readers wait.
 const RETRY_MILLIS: i64 = 500;
@@ -17,7 +18,7 @@ const RETRY_MILLIS: i64 = 500;
 const SLOW_RETRY_MILLIS: i64 = 4_000;
 /// Replicas that had no copy are asked again, because they may have been repaired. The interval doubles up to this.
 const ASK_AGAIN_MILLIS_MAX: i64 = 300_000;
-/// Readers stop waiting for a finding that the store has failed to check for this long.
+/// The least that readers wait for a finding that the store fails to check.
 const CHECK_MILLIS_MAX: i64 = 60_000;
 /// The bytes after a finding that are compared with it, because damage often spans several records.
 const READ_AHEAD_BYTES: i64 = 64 << 10;
@@ -61,7 +62,7 @@ pub(crate) struct Situation<'a> {
     pub(crate) segment_bytes: i64,
     /// The number of other replicas that the group is known to have.
     pub(crate) expected_replicas: usize,
-    /// How long readers wait for a replica that cannot be reached.
+    /// How long readers wait for a replica that cannot be reached. It is `i64::MAX` if there is no limit.
     pub(crate) wait_millis: i64,
     /// Whether the store is replacing unreadable blocks or rebuilding files, for which a verification waits.
     pub(crate) is_repairing_files: bool,
@@ -76,6 +77,10 @@ pub(crate) struct Schedule {
     verification: Option<Verification>,
     running: Option<Running>,
     deadline: Option<Moment>,
+    awaited: SilentReplicas,
+    /// Whether an operator has given up the silent replicas. That holds for later findings too, since damage often
+    /// spans many records, until all replicas have answered again.
+    has_given_up: bool,
 }
 
 /// The search for a copy of one finding.
@@ -130,6 +135,17 @@ impl Schedule {
         self.deadline.filter(|_| self.running.is_none())
     }
 
+    /// Returns the replicas for which readers wait.
+    pub(crate) fn awaited(&self) -> &SilentReplicas {
+        &self.awaited
+    }
+
+    /// Stops waiting for the silent replicas, if there are any. The others are still asked.
+    pub(crate) fn give_up(&mut self, now: Moment) {
+        self.has_given_up |= !std::mem::take(&mut self.awaited).is_empty();
+        self.deadline = Some(now);
+    }
+
     /// Returns the steps to take now. At most one of them has a result, which the caller must report.
     pub(crate) fn next_steps(&mut self, situation: &Situation<'_>) -> Vec<Step> {
         if self.running.is_some() {
@@ -170,13 +186,17 @@ impl Schedule {
     /// Ends the wait at each finding that no reachable replica can supply.
     fn end_searches(&mut self, situation: &Situation<'_>) -> Vec<Step> {
         let now = situation.now;
+        let wait_millis = if self.has_given_up { 0 } else { situation.wait_millis };
         let mut steps = Vec::new();
+        let mut has_skippable_wait = false;
         for finding in situation.findings {
             let Some(search) = self.searches.get_mut(&finding.id) else { continue };
             // The store may yet resolve a finding that it is about to check.
             search.unchecked_since = finding.needs_check().then(|| search.unchecked_since.unwrap_or(now));
+            has_skippable_wait |=
+                finding.awaits_repair() && !matches!(finding.kind, DamageKind::Conflict | DamageKind::Unreadable);
             if let Some(since) = search.unchecked_since {
-                if finding.awaits_repair() && now.since(since) >= CHECK_MILLIS_MAX.max(situation.wait_millis) {
+                if finding.awaits_repair() && now.since(since) >= CHECK_MILLIS_MAX.max(wait_millis) {
                     steps.push(Step::Skip(finding.clone()));
                 }
                 continue;
@@ -185,8 +205,9 @@ impl Schedule {
             let unasked: Vec<Moment> =
                 self.replicas.iter().filter(|(it, _)| is_unasked(it)).map(|(_, at)| *at).collect();
             let have_all_answered = unasked.is_empty() && self.replicas.len() >= situation.expected_replicas;
+            self.has_given_up &= !(have_all_answered && self.replicas.values().all(|at| *at == Moment::default()));
             // Each of the others must have failed since the wait ended.
-            let wait_end = search.started.plus(situation.wait_millis);
+            let wait_end = search.started.plus(wait_millis);
             let is_overdue = now >= wait_end && unasked.iter().all(|retry_at| *retry_at > wait_end);
             if matches!(finding.kind, DamageKind::Suspect | DamageKind::Conflict)
                 && have_all_answered
@@ -211,7 +232,19 @@ impl Schedule {
                 }
             }
         }
+        self.awaited = match has_skippable_wait && !self.has_given_up {
+            true => self.silent_replicas(situation),
+            false => SilentReplicas::default(),
+        };
         steps
+    }
+
+    fn silent_replicas(&self, situation: &Situation<'_>) -> SilentReplicas {
+        let failing = self.replicas.iter().filter(|(_, retry_at)| **retry_at != Moment::default());
+        SilentReplicas {
+            addresses: failing.map(|(address, _)| address.clone()).collect(),
+            has_unlisted: self.replicas.len() < situation.expected_replicas,
+        }
     }
 
     /// Starts with the findings at which readers wait, and among those with the shortest.

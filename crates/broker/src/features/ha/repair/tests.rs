@@ -52,6 +52,54 @@ fn readers_wait_only_for_replicas_that_have_not_answered() {
     }
 }
 
+/// Runs a schedule without a limit on the wait from `now` for `millis`, and returns whether readers pass `finding`.
+/// The replica "empty" has no copy, and all others are silent.
+fn is_skipped_within(schedule: &mut Schedule, finding: u64, replicas: &[&str], now: &mut Moment, millis: i64) -> bool {
+    let mut findings = [DamagedRange::new(DamageKind::Corrupt, PhysicalOffset(100)..PhysicalOffset(200))];
+    findings[0].id = finding;
+    let end = now.plus(millis);
+    let mut is_skipped = false;
+    while *now < end && !is_skipped {
+        for step in schedule.next_steps(&Situation { wait_millis: i64::MAX, ..situation(*now, &findings) }) {
+            match step {
+                Step::FindReplicas => schedule.on_replicas_found(*now, replicas.iter().map(|name| name.to_string())),
+                Step::Fetch { replica, .. } if replica.starts_with("empty") => {
+                    schedule.on_fetched(*now, &Fetched::NothingToCompare);
+                }
+                Step::Fetch { .. } => schedule.on_fetched(*now, &Fetched::Failed),
+                Step::Skip(_) => is_skipped = true,
+                step => panic!("{step:?}"),
+            }
+        }
+        *now = schedule.deadline().unwrap_or(*now).max(now.plus(1));
+    }
+    is_skipped
+}
+
+#[test]
+fn without_a_limit_readers_wait_for_a_silent_replica_until_an_operator_gives_it_up() {
+    const HOUR_MILLIS: i64 = 3_600_000;
+    for (replicas, silent) in [(&["empty", "hung"][..], &["hung"][..]), (&["empty"], &[])] {
+        let (schedule, now) = (&mut Schedule::default(), &mut Moment(1));
+        schedule.give_up(*now);
+        assert!(!is_skipped_within(schedule, 1, replicas, now, HOUR_MILLIS), "nothing is given up in advance");
+        assert_eq!(Vec::from_iter(&schedule.awaited().addresses), silent);
+        assert_eq!(schedule.awaited().has_unlisted, silent.is_empty());
+
+        schedule.give_up(*now);
+        assert!(is_skipped_within(schedule, 1, replicas, now, 2_000));
+        assert!(
+            is_skipped_within(schedule, 2, replicas, now, 2_000),
+            "the next damaged record needs no second command"
+        );
+
+        *now = now.plus(1_000);
+        assert!(is_skipped_within(schedule, 3, &["empty", "empty too"], now, 2_000));
+        *now = now.plus(1_000);
+        assert!(!is_skipped_within(schedule, 4, replicas, now, HOUR_MILLIS), "a replica that has returned is awaited");
+    }
+}
+
 #[test]
 fn the_replicas_are_asked_once_more_if_a_repaired_record_is_still_damaged() {
     let mut findings = [DamagedRange::new(DamageKind::Corrupt, PhysicalOffset(100)..PhysicalOffset(200))];

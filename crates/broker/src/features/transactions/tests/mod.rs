@@ -9,6 +9,7 @@
 //! ILLEGAL_OPERATION.
 
 mod end_transaction;
+mod unanswered;
 
 use std::sync::Arc;
 
@@ -95,8 +96,16 @@ pub(crate) fn resume_checks(broker: &mut TestBroker, at: PhysicalOffset) -> i32 
     broker.call(request::RESUME_CHECK_HALF_MESSAGE, &[("msgId", &id)], "").code
 }
 
-/// Advances time by `millis` and returns the check-backs that the producer received.
+/// Advances time by `millis` and returns the check-backs that the producer received. It answers them without a decision.
 pub(crate) fn collect_checks(broker: &mut TestBroker, millis: i64) -> Vec<HalfReceipt> {
+    let checks = collect_unanswered_checks(broker, millis);
+    for check in &checks {
+        assert_eq!(end_transaction(broker, check, "0"), 0);
+    }
+    checks
+}
+
+fn collect_unanswered_checks(broker: &mut TestBroker, millis: i64) -> Vec<HalfReceipt> {
     // The heartbeat keeps the producer registered, so that it can receive check-backs.
     broker.heartbeat(1, "g", &[]);
     broker.advance_millis(millis);

@@ -1,7 +1,10 @@
 import java.util.Map;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
+import org.apache.rocketmq.client.producer.LocalTransactionState;
+import org.apache.rocketmq.client.producer.TransactionListener;
+import org.apache.rocketmq.client.producer.TransactionMQProducer;
 import org.apache.rocketmq.common.message.Message;
-import org.apache.rocketmq.common.message.MessageAccessor;
+import org.apache.rocketmq.common.message.MessageExt;
 
 /**
  * Runs a script of mqadmin commands beside a timer, a transaction that nobody ends, and three messages of which one is traced and two are
@@ -24,11 +27,26 @@ public final class KindsAdmin {
             timer.setDelayTimeMs(Popper.HOUR);
             Message half = env.message(topic, "t", "half");
             half.setKeys("open");
-            MessageAccessor.putProperty(half, "TRAN_MSG", "true");
-            MessageAccessor.putProperty(half, "PGROUP", "nobody");
+            // Only a check-back that a producer answers counts towards transactionCheckMax.
+            TransactionMQProducer undecided = new TransactionMQProducer("undecided-" + topic);
+            undecided.setNamesrvAddr(args[0]);
+            undecided.setInstanceName(env.unique("undecided"));
+            undecided.setSendMsgTimeout(60_000);
+            undecided.setHeartbeatBrokerInterval(500);
+            undecided.setTransactionListener(new TransactionListener() {
+                public LocalTransactionState executeLocalTransaction(Message message, Object argument) {
+                    return LocalTransactionState.UNKNOW;
+                }
+
+                public LocalTransactionState checkLocalTransaction(MessageExt message) {
+                    return LocalTransactionState.UNKNOW;
+                }
+            });
+            undecided.start();
+            env.atEnd(undecided::shutdown);
             new MqAdmin(args[0]).script(args[1], Map.of(
                 "BROKER", env.firstMaster().getValue(), "TOPIC", topic, "GROUP", popper.group, "TRACED_ID", traced,
-                "TIMER_ID", env.producer.send(timer).getOffsetMsgId(), "HALF_ID", env.producer.send(half).getMsgId()));
+                "TIMER_ID", env.producer.send(timer).getOffsetMsgId(), "HALF_ID", undecided.sendMessageInTransaction(half, null).getMsgId()));
         });
     }
 }

@@ -214,6 +214,11 @@ impl Replica {
         self.session.is_java_controller()
     }
 
+    /// Returns whether the Controller has described the group to this replica.
+    pub(crate) fn has_assignment(&self) -> bool {
+        self.assignment.is_some()
+    }
+
     /// Returns the number of replicas that the Controller knows, unless it is one that does not report it.
     pub(crate) fn replica_count(&self) -> Option<usize> {
         self.assignment.as_ref()?.replica_count
