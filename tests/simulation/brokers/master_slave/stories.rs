@@ -121,6 +121,28 @@ fn a_slave_quarantines_and_truncates_what_its_master_has_lost_and_replaced() {
     assert_script_catches(Bug::SkipQuarantine, "has discarded the acknowledged message", script);
 }
 
+/// The block looks like a torn write, so the master's log ends there.
+#[test]
+fn a_master_that_lost_a_block_and_its_power_waits_for_the_slave_that_has_the_messages() {
+    let mut world = World::calm(None, SYNC, 2);
+    world.send(2);
+    let end = world.store(LEADER).written();
+    world.stop([LEADER, SLAVE]);
+    let Member { disk, config, .. } = &world.members[LEADER];
+    let (file, _, record) = disk.records(&config.store.commit_log).swap_remove(0);
+    disk.crash(Crash::Power);
+    disk.zero_block(&file, record);
+    world.mode.required_end = 0;
+    world.release(LEADER);
+    world.advance(600_000);
+    assert!(world.store(LEADER).written() < end && world.running_broker(LEADER).is_pre_online());
+
+    world.release(SLAVE);
+    world.await_leader();
+    assert_eq!(world.store(LEADER).written(), end);
+    world.finish();
+}
+
 #[test]
 fn a_slave_whose_oldest_files_have_expired_reports_that_it_diverges_from_an_emptied_master() {
     assert_script_catches(Bug::IgnoreUnrelatedLog, "the slave reports that it has diverged", |bug| {

@@ -253,12 +253,12 @@ pub(super) async fn forget(arguments: Forget, admin: &AdminClient, out: &mut Out
     if all && is_missing && !is_known_to_controller(&target, admin).await? {
         return forget_missing(&target.name, &confirmation, admin, out).await;
     }
-    if let Ok(group) = &registered
-        && !all
+    if !all
         && target.controller.is_none()
-        && matches!(admin.controller_of(group).await, Err(mqcontainer_admin::Error::NoController { .. }))
+        && let Some(known) = known_group(&target.name, admin).await
+        && matches!(admin.controller_of(&known).await, Err(mqcontainer_admin::Error::NoController { .. }))
     {
-        return forget_slaves(group, &replicas, ids, &confirmation, admin, out).await;
+        return forget_slaves(&known, registered.as_ref().ok(), &replicas, ids, &confirmation, admin, out).await;
     }
     let group = ControlledGroup::find(target, admin).await?;
     let name = &group.name;
@@ -318,24 +318,25 @@ fn still_running(name: &str, address: &str) -> Error {
     Error::Failed(format!("{name} is still running at {address}; stop it first"))
 }
 
-/// Makes the master of a broker name without a Controller stop expecting the slaves `replicas`, or else `ids`.
+/// Makes the master of a broker name without a Controller stop expecting the slaves `replicas`, or else `ids`. `group`
+/// includes the replicas that are not `registered`, such as a master that waits for these slaves.
 async fn forget_slaves(
     group: &ReplicaGroup,
+    registered: Option<&ReplicaGroup>,
     replicas: &[String],
     ids: Vec<i64>,
     confirmation: &Confirmation,
     admin: &AdminClient,
     out: &mut Output,
 ) -> Result<(), Error> {
-    let master = group.master()?;
+    let master = group.members().find(|member| member.is_master()).map_or_else(|| group.master(), Ok)?;
     let name = &master.name;
-    let known = known_group(name, admin).await;
-    let known = admin.name_replicas(known.as_ref().unwrap_or(group).members()).await;
+    let known = admin.name_replicas(group.members()).await;
     if known.iter().any(|replica| replica.mode == Some(Mode::Dledger)) {
         return Err(Error::Failed(format!("{name} forgets a member when you remove it from dLegerPeers")));
     }
     let ids = if replicas.is_empty() { ids } else { ids_of(replicas, &known, name)? };
-    if let Some(running) = group.members().find(|member| ids.contains(&member.id)) {
+    if let Some(running) = registered.and_then(|group| group.members().find(|member| ids.contains(&member.id))) {
         return Err(still_running(name, &running.address));
     }
     let describe = |id: &i64| match known.iter().find(|replica| replica.broker.id == *id) {
@@ -343,7 +344,11 @@ async fn forget_slaves(
         None => format!("slave {id}"),
     };
     let list = Vec::from_iter(ids.iter().map(describe)).join(" and ");
-    if !confirmation.allows(&format!("make the master of {name} stop expecting {list}"), out)? {
+    let mut action = format!("make the master of {name} stop expecting {list}");
+    if registered.is_none_or(|group| group.master().is_err()) {
+        action += ", and give up the acknowledged messages that no other replica has";
+    }
+    if !confirmation.allows(&action, out)? {
         return Ok(());
     }
     for id in &ids {

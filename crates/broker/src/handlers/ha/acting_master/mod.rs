@@ -7,6 +7,8 @@
 
 pub(crate) mod step_down;
 
+use mqcontainer_config::Role;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::epochs::EpochEntryCache;
 use mqcontainer_protocol::body::oversized;
 use mqcontainer_protocol::codes::{own, request, response};
@@ -188,8 +190,7 @@ impl HaState {
     ///
     /// If the slave reports the `address` at which it serves remoting requests, the master will query it there. A slave
     /// without an address cannot be queried, so the master stops waiting for it, unless the slave's log is longer. In
-    /// that case the handshake is ignored, and the master keeps waiting for up to `SLAVE_WAIT_MILLIS` rather than lose
-    /// the slave's extra messages.
+    /// that case the handshake is ignored, and the master keeps waiting rather than lose the slave's extra messages.
     pub(crate) fn on_slave_handshake(
         &mut self,
         context: &BrokerContext,
@@ -356,6 +357,9 @@ pub(crate) fn advance_pre_online(
     }
     let end = context.view.log_range().1;
     pre_online.has_timers = context.view.queue_range(WHEEL_TIMER, QueueId(0)).max.0 > 0;
+    let replication = &context.config.replication;
+    pre_online.do_sends_need_slave =
+        context.role == Role::SyncMaster && replication.in_sync > 1 && !replication.auto_in_sync;
     pre_online.set_awaits_repair(context.view.promotion_awaits_repair());
     // A diverged slave counts as connected: it has compared its log with the master's, and serves the messages that it
     // has.
@@ -380,6 +384,14 @@ pub(crate) fn advance_pre_online(
         }
         Step::Wait { until, waits_for } => {
             ha.group.next_step_at = until;
+            let waits_for = match pre_online.required_slaves().next() {
+                Some(slave) => format!(
+                    "{waits_for}. This master has lost power or a file, so only broker {slave} may have some of what \
+                     was acknowledged. Start it or, if it is gone for good, run {}",
+                    Advice::forget_replica(&context.identity.name, slave)
+                ),
+                None => waits_for,
+            };
             let waits_for = context.view.copy_obstacle().map_or(waits_for, |reason| format!("disk space: {reason}"));
             OnlineStatus::PreOnline { waits_for }
         }

@@ -85,6 +85,9 @@ impl HaState {
         }
         self.links.disconnected.retain(|replica, _| !is_slave(replica));
         self.group.slaves.remove(id);
+        if let Some(pre_online) = &mut self.group.pre_online {
+            pre_online.forget_slave(id);
+        }
         tracing::info!(broker = %context.label, slave = %id, "no longer expecting a slave, at an operator's request");
         Ok(ok())
     }

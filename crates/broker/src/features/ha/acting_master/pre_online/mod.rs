@@ -19,7 +19,8 @@
 //!
 //! A master whose slaves serve reads, or that had slaves and did not stop gracefully, goes through this phase even without
 //! `enableSlaveActingMaster`. Its slaves then connect to its HA port by themselves, or else the container looks them up.
-//! The master waits a few seconds for them.
+//! The master waits a few seconds for them. If it has lost power or a table, and its sends need a slave, only that slave
+//! may have what was acknowledged. It then waits until each has responded, or an operator has made it forget them.
 //!
 //! There are two reasons for this phase. While the master was down, its slave served consumers and delivered delayed
 //! messages, and the master's old offsets would repeat all of that. Also, after a power failure with ASYNC_FLUSH, a
@@ -29,7 +30,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mqcontainer_protocol::ids::{BrokerId, Moment, PhysicalOffset};
-use mqcontainer_replication::slaves_file::SlavesFile;
+use mqcontainer_replication::slaves_file::{Restore, SlavesFile};
 
 use crate::features::ha::member_group::Members;
 
@@ -45,7 +46,7 @@ const STEP_DOWNS_MAX: u32 = 10;
 /// How long a member may take to connect once it knows the HA address (a Java slave tries every 5 s).
 const LINK_TIMEOUT_MILLIS: i64 = 10_000;
 
-/// How long a restarted master waits for its previous slaves. They try to connect once a second.
+/// How long a restarted master waits for previous slaves that it can do without. They try to connect once a second.
 pub(crate) const SLAVE_WAIT_MILLIS: i64 = 5_000;
 
 /// Advice for the operator of a resyncing master whose source slave does not return.
@@ -170,6 +171,8 @@ pub struct PreOnline {
     pub(crate) has_timers: bool,
     /// Whether the master lost power, so that its log may be shorter than before.
     pub(crate) has_lost_power: bool,
+    /// Whether the master acknowledges a message only when a slave has it.
+    pub(crate) do_sends_need_slave: bool,
     /// Whether the store cannot be promoted until damaged records are repaired.
     awaits_repair: bool,
     retry_at: Moment,
@@ -200,6 +203,7 @@ impl PreOnline {
             is_query_in_flight: false,
             has_timers: false,
             has_lost_power: false,
+            do_sends_need_slave: false,
             awaits_repair: false,
             retry_at: Moment(i64::MIN),
             last_failure: None,
@@ -217,6 +221,20 @@ impl PreOnline {
             Some(address) => drop(self.connected_slaves.insert(slave, address)),
             None => drop(self.awaited.slaves.ids.remove(&slave)),
         }
+    }
+
+    /// Stops waiting for a slave that an operator has given up.
+    pub(crate) fn forget_slave(&mut self, slave: BrokerId) {
+        self.awaited.slaves.ids.remove(&slave);
+    }
+
+    /// Returns the previous slaves without whose logs this master must not lead, because they would give up what it has
+    /// lost. That excludes a restored master, for which slaves keep their logs, and a resync, which has its own source.
+    pub(crate) fn required_slaves(&self) -> impl Iterator<Item = BrokerId> {
+        let SlavesFile { ids, has_lost_data, needs_resync, restore, .. } = &self.awaited.slaves;
+        let may_lack_acknowledged = *has_lost_data && !needs_resync && *restore != Some(Restore::Pending);
+        let are_required = may_lack_acknowledged && self.do_sends_need_slave && self.is_comparing_logs();
+        ids.difference(&self.compared_members).copied().filter(move |_| are_required)
     }
 
     /// Treats registered slaves like connected ones, because they may not know this master's address.
@@ -357,14 +375,16 @@ impl PreOnline {
 
     /// Returns the members that the NameServers report, plus the slaves that connected by themselves. After
     /// `slave_wait_deadline`, a slave that no NameServer reports is dropped once an exchange with it has failed,
-    /// because it may never return. The slave is kept if it is, or may become, the source of a resync.
+    /// because it may never return. The slave is kept if it is required, or is or may become the source of a resync.
     fn prune_and_list_members(&mut self, is_past_deadline: bool, reported: Option<&Members>) -> Members {
         let reported = reported.cloned().unwrap_or_default().0;
         if is_past_deadline && !self.is_query_in_flight {
             let SlavesFile { needs_resync, resync_source, .. } = self.awaited.slaves;
             let may_be_source = |slave: BrokerId| needs_resync && resync_source.is_none_or(|source| source == slave);
+            let required = BTreeSet::from_iter(self.required_slaves());
             self.connected_slaves.retain(|slave, _| {
-                reported.contains_key(slave) || !self.failed_members.contains(slave) || may_be_source(*slave)
+                let is_needed = required.contains(slave) || may_be_source(*slave);
+                reported.contains_key(slave) || !self.failed_members.contains(slave) || is_needed
             });
         }
         let mut members = self.connected_slaves.clone();
@@ -517,9 +537,11 @@ impl PreOnline {
                 }
                 _ => {}
             }
-            if let Some(slave) = ids.difference(&self.compared_members).next().filter(|_| now < slave_wait_deadline) {
-                return self
-                    .wait_step(Some(slave_wait_deadline), &format!("broker {slave}, a previous slave of this master"));
+            let until = self.required_slaves().next().is_none().then_some(slave_wait_deadline);
+            if let Some(slave) = ids.difference(&self.compared_members).next()
+                && until.is_none_or(|until| now < until)
+            {
+                return self.wait_step(until, &format!("broker {slave}, a previous slave of this master"));
             }
             // The slave that returns to supply the repair may also have a longer log, which must still be fetched.
             if self.awaits_repair {

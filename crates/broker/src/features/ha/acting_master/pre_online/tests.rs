@@ -222,6 +222,44 @@ fn a_master_without_a_member_list_waits_for_known_slaves_until_the_deadline() {
     assert_eq!(step(&mut with_stalled_slave, 11_000), "LogEpochs 2");
 }
 
+const DAY_MILLIS: i64 = 86_400_000;
+
+/// Like `master_with_slaves_file`, for a master whose sends need a slave. It has begun to wait.
+fn sync_master_with_slaves_file(file: &str) -> PreOnline {
+    let mut master = master_with_slaves_file(file);
+    master.do_sends_need_slave = true;
+    step_at(&mut master, 0, 100);
+    master
+}
+
+#[test]
+fn a_master_that_lost_data_waits_for_each_slave_until_it_responds_or_is_forgotten() {
+    let mut master = sync_master_with_slaves_file("lost-data\n1\n2\n");
+    assert_eq!(step_at(&mut master, DAY_MILLIS, 100), "None");
+
+    master.on_slave_connected(BrokerId(1), Some("h1".to_owned()));
+    assert_eq!(step_at(&mut master, DAY_MILLIS, 100), "LogEpochs 1");
+    master.on_response(Moment(DAY_MILLIS), Err("refused".to_owned()));
+    assert_eq!(step_at(&mut master, 2 * DAY_MILLIS, 100), "LogEpochs 1", "a failed query proves nothing");
+    master.on_response(Moment(2 * DAY_MILLIS), Ok(Some(PhysicalOffset(300))));
+    assert_eq!(step_at(&mut master, 2 * DAY_MILLIS, 300), "None");
+    assert_eq!(Vec::from_iter(master.required_slaves()), [BrokerId(2)]);
+
+    master.forget_slave(BrokerId(2));
+    assert_eq!(step_at(&mut master, 2 * DAY_MILLIS, 300), "Lead");
+}
+
+#[test]
+fn a_master_leads_without_a_slave_that_has_nothing_to_lose() {
+    let mut acknowledges_alone = master_with_slaves_file("lost-data\n1\n");
+    step_at(&mut acknowledges_alone, 0, 100);
+    let killed = sync_master_with_slaves_file("1\n");
+    let restored = sync_master_with_slaves_file("restored\nlost-data\n1\n");
+    for mut master in [acknowledges_alone, killed, restored] {
+        assert_eq!(step_at(&mut master, SLAVE_WAIT_MILLIS, 100), "Lead", "{master:?}");
+    }
+}
+
 #[test]
 fn a_resyncing_master_leads_only_with_the_whole_log_of_a_slave() {
     let longer_log = |end| Ok(Some(PhysicalOffset(end)));
