@@ -29,13 +29,14 @@ use super::{LogEnd, MemberId, Membership, Raft, Term};
 /// For this many election timeouts (`election_max_millis`) after startup, the vote of a member with `Tail` loss counts
 /// only in a unanimous election. Afterwards it counts normally, because a machine that never returns would otherwise
 /// block elections forever. The newest messages may then be lost. However, a group that has no leader for so long must
-/// have lost power on a majority, and ASYNC_FLUSH permits the loss in that case.
+/// have lost power on a majority, and ASYNC_FLUSH permits the loss in that case. SYNC_FLUSH does not
+/// ([`Raft::without_tail_loss_timeout`]).
 const TAIL_LOSS_ELECTION_TIMEOUTS: i64 = 20;
 
 /// The extent of the acknowledged data that a member may have lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SuspectedLogLoss {
-    /// The newest bytes may be lost, because power failed before they were fsynced.
+    /// The newest bytes may be lost, because power failed before they were fsynced, or the log's end is damaged.
     Tail,
     /// Any data may be lost: the directory is new, emptied, restored or corrupt, or the log was discarded. The member
     /// may also have forgotten for whom it voted.
@@ -76,6 +77,14 @@ impl LogLossRecovery {
 }
 
 impl Raft {
+    /// Makes a member with `Tail` loss wait for all voters however long that takes. This is for a member that
+    /// acknowledges only what is on its disk, whose group has therefore accepted no loss.
+    #[must_use]
+    pub fn without_tail_loss_timeout(mut self) -> Raft {
+        self.recovery.needs_all_voters_until = Moment(i64::MAX);
+        self
+    }
+
     /// Returns the suspected log loss that is recorded on disk, if any.
     #[must_use]
     pub fn suspected_log_loss(&self) -> Option<SuspectedLogLoss> {

@@ -15,9 +15,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer_config::{Broker, ControllerMode, Dledger, Role};
+use mqcontainer_config::{Broker, ControllerMode, Dledger, FlushDiskType, Role};
 use mqcontainer_env::{Disk, is_disk_full};
-use mqcontainer_protocol::generation::Generation;
 use mqcontainer_protocol::ha::Epoch;
 use mqcontainer_protocol::ids::{Moment, Now, PhysicalOffset, QueueId};
 use mqcontainer_protocol::raft::MemberId;
@@ -242,8 +241,12 @@ fn open_dledger_member(
 ) -> Result<(), StartError> {
     let now = core.context.time;
     let hard_state = open_raft_state(disk, (&core.context.config, dledger), epochs, report.suspected_log_loss)?;
-    let member = new_dledger_member((dledger, core.ha.generation), hard_state, store.committed(), now.steady, seed);
-    core.ha.set_raft_member(member);
+    let mut raft = new_raft(dledger, hard_state, store.committed(), now.steady, seed);
+    if core.context.flush_disk_type() == FlushDiskType::Sync {
+        raft = raft.without_tail_loss_timeout();
+    }
+    let group = core.ha.generation.raft_group(&dledger.group);
+    core.ha.set_raft_member(Member::new(raft, MemberId(dledger.me), &group, now.steady));
     replay_metadata(&mut core.metadata, &mut core.consumer_state, &mut core.ha, &core.context, now.wall)
         .map_err(StartError::MetadataChanges)
 }
@@ -324,13 +327,7 @@ fn clamp_and_save_offsets(core: &mut Core, disk: &dyn Disk) -> Result<(), StartE
     Ok(())
 }
 
-fn new_dledger_member(
-    (config, generation): (&Dledger, Generation),
-    hard_state: HardState,
-    committed: PhysicalOffset,
-    now: Moment,
-    seed: u64,
-) -> Member {
+fn new_raft(config: &Dledger, hard_state: HardState, committed: PhysicalOffset, now: Moment, seed: u64) -> Raft {
     let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
     let options = mqcontainer_raft::Options {
         heartbeat_millis: millis(config.heartbeat),
@@ -338,8 +335,7 @@ fn new_dledger_member(
         election_max_millis: millis(config.election_max),
         ..mqcontainer_raft::Options::default()
     };
-    let (me, group) = (MemberId(config.me), generation.raft_group(&config.group));
-    Member::new(Raft::new(options, me, hard_state, committed, now, seed).with_common_tick(), me, &group, now)
+    Raft::new(options, MemberId(config.me), hard_state, committed, now, seed).with_common_tick()
 }
 
 /// Returns a master's known slaves, and whether it must wait for them before accepting writes.

@@ -6,6 +6,7 @@ use mqcontainer::protocol::codes::{own, request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer::raft::SuspectedLogLoss;
 
 use super::metadata::metadata_names;
 use super::scenario::Scenario;
@@ -146,6 +147,30 @@ fn reset_to(timestamp: i64) -> Command {
 /// Returns a reset to the end of the queues.
 fn skip() -> Command {
     reset_to(-1)
+}
+
+/// The block looks like a torn write, so the log of the former leader ends there.
+#[test]
+fn a_member_that_lost_a_block_and_its_power_elects_nobody_without_the_member_that_has_the_messages() {
+    let mut story = World::calm(None);
+    let [leader, holder, lagging] = story.roles();
+    story.stop([lagging]);
+    story.send(None);
+    story.send(None);
+    story.stop([leader, holder]);
+    let node = &story.members[leader];
+    let (file, _, record) = node.disk.records(&node.config.store.commit_log).into_iter().nth_back(1).unwrap();
+    node.disk.crash(Crash::Power);
+    node.disk.zero_block(&file, record);
+    story.release(leader);
+    story.release(lagging);
+    story.advance(60_000);
+    assert_eq!(story.members[leader].state.saved_state.suspected_log_loss, Some(SuspectedLogLoss::Tail));
+    assert_eq!(story.leader(), None);
+
+    story.release(holder);
+    story.assert_recovers();
+    assert_eq!(story.pop(), 3);
 }
 
 #[test]
