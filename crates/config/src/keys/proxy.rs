@@ -126,9 +126,9 @@ pub(super) const KEYS: &[Key] = &[
     Key::new(
         "topics.broker_absence_timeout",
         millis(0, 365 * DAY_MILLIS),
-        "10m",
+        "365d",
         "When a broker has no writable master, how long sends to its message groups and lite topics are rejected \
-         before they are routed to other queues. 0 reroutes them immediately, as Java does.",
+         before they are routed to other queues, which breaks their order. 0 reroutes them immediately, as Java does.",
     ),
     Key::new("trace.enabled", Kind::Bool, "false", "Write trace records for the messages of gRPC clients."),
     Key::new("trace.topic", Kind::Name, "RMQ_SYS_TRACE_TOPIC", "The topic for trace records, which must exist."),

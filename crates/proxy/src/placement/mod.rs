@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashSet;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_env::TaskKind;
 use mqcontainer_protocol::body::queue_layout::QueueLayout;
 use mqcontainer_protocol::codes::{request, response};
@@ -79,8 +80,9 @@ pub(super) async fn queue_of<'r>(
     let _refresh_result = shared.routes.topic_with_max_age(topic, ROUTE_MAX_AGE_WHILE_ABSENT).await;
     let reason = format!(
         "{key:?} of {topic} belongs to the broker {broker}, which has no writable master, and another queue would \
-         break its order: try again later; it moves when a drain of that broker has finished, or after \
-         topics.broker_absence_timeout"
+         break its order: try again later; it moves when a drain of that broker has finished or, if the broker is \
+         gone for good, after {}",
+        Advice::forget_broker(broker)
     );
     Err(Error::Refused(Code::InternalServerError, reason))
 }
@@ -235,7 +237,8 @@ fn log_changes(topic: &str, before: &QueueLayout, after: &QueueLayout) {
             topic,
             broker,
             "the broker has no writable master: sends to its message groups and lite topics are refused until it is \
-             back or topics.broker_absence_timeout has passed"
+             back or drained; if it is gone for good, run {}",
+            Advice::forget_broker(broker)
         );
     }
     for broker in before.brokers.keys().filter(|broker| !after.brokers.contains_key(*broker)) {

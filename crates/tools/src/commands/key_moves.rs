@@ -31,8 +31,8 @@ pub(super) fn risky_action(moves: &[KeyMove]) -> Option<String> {
 pub(super) async fn release(name: &str, admin: &AdminClient, out: &mut Output) {
     if let Err(error) = admin.release_keys_of(name).await {
         out.warn_incomplete(format_args!(
-            "Proxies may refuse sends to the message groups and lite topics of {name} until \
-             topics.broker_absence_timeout has passed: {error}"
+            "Proxies may refuse sends to the message groups and lite topics of {name} until you \
+             repeat the command: {error}"
         ));
     }
 }

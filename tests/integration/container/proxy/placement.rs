@@ -103,6 +103,25 @@ async fn every_proxy_rejects_the_keys_of_an_offline_master() {
 }
 
 #[apply(simulated_test!)]
+async fn a_master_keeps_its_keys_through_a_long_outage() {
+    const MONTH_MILLIS: i64 = 30 * 86_400_000;
+    let (cluster, client) = cluster_with_layout("FIFO", "").await;
+    cluster.admin.remove_broker(&cluster.running.admin, "b0").await.unwrap();
+    until_one_broker(&cluster, &client).await;
+    let outcomes = send_to_all_keys(&client, "FIFO").await;
+    assert!(outcomes.contains(&Code::InternalServerError));
+    until("the absence is stored", async || stored_layout(&cluster).await.unwrap().contains("awaySince")).await;
+
+    let mut layout: serde_json::Value = serde_json::from_str(&stored_layout(&cluster).await.unwrap()).unwrap();
+    let away_since = &mut layout["brokers"]["b0"]["awaySince"];
+    *away_since = (away_since.as_i64().unwrap() - MONTH_MILLIS).into();
+    let fields = [("namespace", LAYOUT_NAMESPACE), ("key", TOPIC), ("value", &layout.to_string())];
+    cluster.admin.call(&cluster.running.namesrv, request_with(request::PUT_KV_CONFIG, &fields)).await.unwrap();
+    let new_proxy = cluster.start_proxy("").await;
+    assert_eq!(send_to_all_keys(&Client::connect(&new_proxy, "c").await, "FIFO").await, outcomes);
+}
+
+#[apply(simulated_test!)]
 async fn a_master_offline_past_the_timeout_counts_as_removed() {
     let (cluster, client) = cluster_with_layout("FIFO", "topics.broker_absence_timeout = 500").await;
     cluster.admin.remove_broker(&cluster.running.admin, "b0").await.unwrap();
