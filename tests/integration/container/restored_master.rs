@@ -196,6 +196,20 @@ impl Group {
 }
 
 #[apply(simulated_test!)]
+async fn a_master_that_lost_power_names_the_command_that_ends_its_wait_for_a_slave() -> TestResult<()> {
+    let roles = ["", "brokerRole = \"SLAVE\"\nbrokerId = 1\n"];
+    let mut group = Group::start(2, "", |number, _| format!("{}totalReplicas = 2\n", roles[number])).await?;
+    group.stop_replica(1).await;
+    group.restart_after(0, |store| Ok(fs::write(store.join("abort"), "1\nan earlier boot")?)).await?;
+    group.until_readyz(0, 503, "broker forget a --id 1").await;
+
+    group.shell.ok("broker forget a --id 1 --yes");
+    group.until_readyz(0, 200, "serving").await;
+    group.stop().await;
+    Ok(())
+}
+
+#[apply(simulated_test!)]
 async fn the_master_refuses_clients_until_it_gives_way_to_its_slave() -> TestResult<()> {
     let mut group = Group::master_and_slave("").await?;
     group.shell.ok(&format!("group create {GROUP}"));

@@ -7,6 +7,7 @@ mod bugs;
 mod cluster;
 mod controlled;
 mod damage;
+mod defaults;
 mod dledger;
 mod full_disk;
 mod generations;

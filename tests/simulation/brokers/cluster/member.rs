@@ -146,12 +146,15 @@ pub fn parse_config(text: &str) -> Config {
     Config::load(Path::new("container.toml"), text.as_bytes(), &host_env).unwrap().0
 }
 
-/// Builds the configuration of a member with small files.
+/// Builds the configuration of a member with small files and light message queues.
 pub fn broker_config(member: usize, config_lines: &str) -> Broker {
-    let (port, common_lines) = (port(member), crate::light_queues::CONFIG_LINES);
-    let text = format!(
-        "[[broker]]\nlistenPort = {port}\nbrokerIP1 = \"127.0.0.1\"\nmaxMessageSize = 4096\n{common_lines}\n{config_lines}\n"
-    );
+    let common_lines = crate::light_queues::CONFIG_LINES;
+    config_with_small_files(member, &format!("maxMessageSize = 4096\n{common_lines}\n{config_lines}"))
+}
+
+/// Builds a configuration that has only these lines and the member's address.
+pub fn config_with_small_files(member: usize, config_lines: &str) -> Broker {
+    let text = format!("[[broker]]\nlistenPort = {}\nbrokerIP1 = \"127.0.0.1\"\n{config_lines}\n", port(member));
     let mut broker = parse_config(&text).brokers.remove(0);
     (broker.store.commit_log_file_bytes, broker.store.consume_queue_file_bytes) = (SEGMENT_BYTES, 20 * 64);
     (broker.store.index.hash_slots, broker.store.index.entries) = (100, 400);

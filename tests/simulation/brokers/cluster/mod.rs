@@ -39,7 +39,9 @@ use crate::disk::{Crash, SimDisk, uses_zero_window};
 use crate::support::rng::SeededRng;
 pub use conditions::{Conditions, Latency};
 pub use coverage::Coverage;
-pub use member::{Member, Reply, RunningBroker, SEGMENT_BYTES, address, broker_config, parse_config};
+pub use member::{
+    Member, Reply, RunningBroker, SEGMENT_BYTES, address, broker_config, config_with_small_files, parse_config,
+};
 use network::Network;
 pub use process::{Process, ProcessRef, START_MILLIS};
 pub use replication::LONE_CONFIRM_OFFSETS;

@@ -29,14 +29,16 @@ fn connection_id((process, incarnation): ProcessRef) -> u64 {
 
 impl Controller {
     pub fn from_scenario(scenario: &Scenario) -> Vec<Controller> {
-        let peers: Vec<String> =
-            (0..scenario.controllers).map(|index| format!("n{index}-{}", address(index))).collect();
+        let (timeout, delay) = (scenario.heartbeat_timeout, if scenario.rebalances { 1_000 } else { 0 });
+        let lines = format!("controllerHeartBeatTimeoutMills = {timeout}\nelection.rebalance_delay = {delay}");
+        Controller::group(scenario.controllers, &lines)
+    }
+
+    pub fn group(count: usize, config_lines: &str) -> Vec<Controller> {
+        let peers: Vec<String> = (0..count).map(|index| format!("n{index}-{}", address(index))).collect();
         let new_controller = |index| {
             let text = format!(
-                "[controller]\ncontrollerDLegerPeers = {peers:?}\ncontrollerDLegerSelfId = \"n{index}\"\n\
-                 controllerHeartBeatTimeoutMills = {}\nelection.rebalance_delay = {}\n",
-                scenario.heartbeat_timeout,
-                if scenario.rebalances { 1_000 } else { 0 }
+                "[controller]\ncontrollerDLegerPeers = {peers:?}\ncontrollerDLegerSelfId = \"n{index}\"\n{config_lines}"
             );
             Controller {
                 config: parse_config(&text).controller.unwrap(),
@@ -45,7 +47,7 @@ impl Controller {
                 inputs: Vec::new(),
             }
         };
-        (0..scenario.controllers).map(new_controller).collect()
+        (0..count).map(new_controller).collect()
     }
 }
 

@@ -10,6 +10,7 @@ mod brokers;
 mod bug_injection;
 mod controllers;
 mod damage;
+mod defaults;
 mod faults;
 mod lite;
 mod moves;

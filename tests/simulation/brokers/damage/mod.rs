@@ -109,13 +109,40 @@ pub fn run_seeds<G: DamagedGroup>(new_group: impl Fn(u64, &mut SeededRng) -> G) 
     assert!(count < SEEDS || covered == SITUATIONS, "some situations never occurred: {coverage:?}");
 }
 
-fn run<G: DamagedGroup>(group: &mut G, mut injector: Injector, coverage: &mut Coverage) -> Result<(), String> {
+/// Runs a group for `millis` while the victim's log is damaged.
+pub fn inject(group: &mut impl DamagedGroup, roles: Roles, rng: SeededRng, millis: i64) -> Result<(), String> {
+    run_injector(group, Injector::new(rng, roles, true), millis, &mut Coverage::default())
+}
+
+/// Verifies every member of a group whose faults have ended, and checks that all have the original log then.
+pub fn repair<G: DamagedGroup>(
+    group: &mut G,
+    check_recovered: impl Fn(&G) -> Result<(), String>,
+) -> Result<(), String> {
+    let check_repaired = |group: &G| check_no_findings(group).and_then(|()| check_recovered(group));
+    wait_until(group, check_repaired)?;
+    (0..group.member_count()).try_for_each(|member| verification::run(group, member).map(drop))?;
+    wait_until(group, check_repaired)?;
+    check_replicas(group)
+}
+
+fn run_injector(
+    group: &mut impl DamagedGroup,
+    mut injector: Injector,
+    millis: i64,
+    coverage: &mut Coverage,
+) -> Result<(), String> {
     group.note(format!("{injector:?}"));
-    for _ in 0..G::FAULTS_MILLIS / STEP_MILLIS {
+    for _ in 0..millis / STEP_MILLIS {
         extend_reference(group);
         injector.step(group, coverage)?;
         group.advance(STEP_MILLIS);
     }
+    Ok(())
+}
+
+fn run<G: DamagedGroup>(group: &mut G, injector: Injector, coverage: &mut Coverage) -> Result<(), String> {
+    run_injector(group, injector, G::FAULTS_MILLIS, coverage)?;
     group.stop_faults();
     wait_until(group, |group| check_no_findings(group).and_then(|()| group.check_recovered()))?;
 

@@ -20,6 +20,7 @@ mod copies;
 mod corruption;
 mod damage;
 mod data_loss;
+mod defaults;
 mod delayed;
 mod disk_replacement;
 mod faults;

@@ -17,6 +17,7 @@
 mod bug_injection;
 mod corruption;
 mod damage;
+mod defaults;
 mod delays;
 mod disk_replacement;
 mod divergence;

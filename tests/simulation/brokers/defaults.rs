@@ -1,0 +1,209 @@
+//! A group whose configuration has no key beyond its topology, so that it runs on the product's defaults. Only its files
+//! are smaller. Each HA mode runs it under power failures, full disks and the damage of `damage/`.
+//!
+//! The check excuses nothing: in the end, every replica serves every message that got SEND_OK. No group consumes them,
+//! so a full disk may delete none.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::send::{SendRequest, SendResponse};
+use mqcontainer::protocol::ids::{QueueId, QueueOffset};
+use mqcontainer::protocol::record::{BodyCrc, RecordView};
+use mqcontainer::store::{ReadMode, ReadRequest, View};
+
+use crate::brokers::cluster::{Cluster, Coverage, Mode, config_with_small_files};
+use crate::brokers::damage::{self, DamagedGroup, Reference, Roles};
+use crate::brokers::load::TOPIC;
+use crate::disk::Crash;
+use crate::runner;
+use crate::support::rng::SeededRng;
+
+const SEEDS: u64 = 30;
+/// The length of the fault phase. It spans several checks of the disk usage.
+const FAULTS_MILLIS: i64 = 90_000;
+/// The longest time for which a host stays down. It exceeds the timeouts after which a replica might be given up.
+const OUTAGE_MILLIS_MAX: u64 = 60_000;
+const QUEUES: i32 = 2;
+
+const SITUATIONS: [&str; 6] = [
+    "power failures",
+    "power failures of all hosts",
+    "long outages",
+    "disks nearly full",
+    "disks without space",
+    "damaged logs",
+];
+
+/// A message that got SEND_OK.
+struct Acknowledged {
+    at: i64,
+    queue: QueueId,
+    offset: QueueOffset,
+    body: Bytes,
+}
+
+type Ledger = Rc<RefCell<Vec<Acknowledged>>>;
+
+/// Runs the selected seeds. `new_cluster` returns a cluster that has not started, and `topology` the keys of a member.
+pub fn run_seeds<M: Mode>(new_cluster: impl Fn(u64) -> Cluster<M>, topology: impl Fn(&Cluster<M>, usize) -> String)
+where
+    Cluster<M>: DamagedGroup,
+{
+    let mut coverage = Coverage::default();
+    let count = runner::run_seeds(SEEDS, |seed| {
+        let mut cluster = new_cluster(seed);
+        for member in 0..cluster.members.len() {
+            let config = config_with_small_files(member, &topology(&cluster, member));
+            cluster.members[member].config = Arc::new(config);
+        }
+        run(&mut cluster, SeededRng::new(seed ^ 0xDEFA_0175))?;
+        coverage.add(&cluster.coverage);
+        Ok(())
+    });
+    println!("{coverage:#?}");
+    let missing = Vec::from_iter(SITUATIONS.iter().filter(|name| coverage.count(name) == 0));
+    assert!(count < SEEDS || missing.is_empty(), "situations that never occurred: {missing:?}");
+}
+
+fn run<M: Mode>(cluster: &mut Cluster<M>, mut rng: SeededRng) -> Result<(), String>
+where
+    Cluster<M>: DamagedGroup,
+{
+    let drawn_roles = Roles::choose(cluster.members.len(), &mut rng);
+    let roles = cluster.reference.get_or_insert_with(|| Reference::new(drawn_roles)).roles;
+    let ledger = Ledger::default();
+    produce(cluster, Rc::clone(&ledger));
+    cluster.schedule(5_000, inject_faults);
+    damage::inject(cluster, roles, rng, FAULTS_MILLIS)?;
+    let has_damage = cluster.reference.as_ref().is_some_and(Reference::has_damage);
+    cluster.coverage.record_times("damaged logs", has_damage.into());
+
+    cluster.members.iter().for_each(|member| member.disk.set_used_ratio(None));
+    cluster.processes.iter_mut().for_each(|process| process.down_until = 0);
+    cluster.end_faults();
+    cluster.wait_until("a send succeeds", |_| has_send_after_faults(&ledger));
+    damage::repair(cluster, check_converged)?;
+
+    cluster.coverage.record_times("messages checked", ledger.borrow().len() as u64);
+    (0..cluster.members.len()).try_for_each(|member| {
+        let view = cluster.store(member).view();
+        let outcome = ledger.borrow().iter().try_for_each(|message| check_served(&view, message));
+        outcome.map_err(|violation| format!("n{member} {violation}"))
+    })
+}
+
+fn has_send_after_faults(ledger: &Ledger) -> bool {
+    ledger.borrow().last().is_some_and(|last| last.at > FAULTS_MILLIS)
+}
+
+/// Sends to every replica that may take itself for the master, until a send has succeeded after the faults.
+fn produce<M: Mode>(cluster: &mut Cluster<M>, ledger: Ledger) {
+    if has_send_after_faults(&ledger) {
+        return;
+    }
+    for member in 0..cluster.members.len() {
+        if cluster.members[member].running.as_ref().is_some_and(|running| running.log.accepts_followers) {
+            (0..=cluster.load_rng.below(3)).for_each(|_| send(cluster, member, Rc::clone(&ledger)));
+        }
+    }
+    let pause = cluster.load_rng.between(1, 300);
+    cluster.schedule(pause, move |cluster| produce(cluster, ledger));
+}
+
+fn send<M: Mode>(cluster: &mut Cluster<M>, master: usize, ledger: Ledger) {
+    let max_padding = if cluster.load_rng.percent(10) { 2_000 } else { 200 };
+    let body = Bytes::from(format!("{}:{}", cluster.next_id(), "x".repeat(cluster.load_rng.index(max_padding))));
+    let mut command = Command { code: request::SEND_MESSAGE_V2, body: body.clone().into(), ..Command::default() };
+    SendRequest {
+        producer_group: "p",
+        topic: TOPIC,
+        default_topic: "TBW102",
+        default_topic_queue_nums: QUEUES,
+        queue_id: QueueId(cluster.load_rng.between(0, QUEUES.into()).try_into().unwrap()),
+        properties: cluster.load_rng.percent(20).then_some("WAIT\u{1}false\u{2}"),
+        ..SendRequest::default()
+    }
+    .encode_v2(&mut command.ext);
+    cluster.request(master, command, move |cluster, reply| {
+        if reply.code == response::SUCCESS {
+            let SendResponse { queue_id: queue, queue_offset: offset, .. } = SendResponse::decode(&reply.ext).unwrap();
+            ledger.borrow_mut().push(Acknowledged { at: cluster.now, queue, offset, body });
+        }
+    });
+}
+
+fn inject_faults<M: Mode>(cluster: &mut Cluster<M>) {
+    if !cluster.is_fault_phase {
+        return;
+    }
+    let member = cluster.fault_rng.index(cluster.members.len());
+    match cluster.fault_rng.below(5) {
+        0 | 1 => cut_power(cluster, Some(cluster.processes[member].host)),
+        2 => {
+            cluster.coverage.record("power failures of all hosts");
+            cut_power(cluster, None);
+        }
+        _ => fill_disk(cluster, member),
+    }
+    let pause = cluster.fault_rng.between(100, 12_000);
+    cluster.schedule(pause, inject_faults);
+}
+
+/// Cuts the power of one host, or of all.
+fn cut_power<M: Mode>(cluster: &mut Cluster<M>, host: Option<usize>) {
+    for process in 0..cluster.processes.len() {
+        if host.is_some_and(|host| host != cluster.processes[process].host) {
+            continue;
+        }
+        let is_long = cluster.fault_rng.percent(10);
+        cluster.coverage.record_times("long outages", is_long.into());
+        let outage = cluster.fault_rng.signed_below(if is_long { OUTAGE_MILLIS_MAX } else { 3_000 });
+        cluster.processes[process].down_until = cluster.now + outage;
+        cluster.crash(process, Crash::Power);
+        cluster.start_after(process, outage);
+    }
+}
+
+/// Lets another program fill the disk for a while: beyond the thresholds of retention, or to the last byte.
+fn fill_disk<M: Mode>(cluster: &mut Cluster<M>, member: usize) {
+    let disk = cluster.members[member].disk.clone();
+    let ratio = [0.87, 0.95, 1.0][cluster.fault_rng.index(3)];
+    disk.set_used_ratio(Some(ratio));
+    if ratio == 1.0 && cluster.processes[member].is_up {
+        cluster.coverage.record("disks without space");
+        disk.limit_space(Some(cluster.fault_rng.index(4_000)));
+    } else {
+        cluster.coverage.record("disks nearly full");
+    }
+    let duration = cluster.fault_rng.between(1_000, 25_000);
+    cluster.schedule(duration, move |_| {
+        disk.set_used_ratio(None);
+        disk.limit_space(None);
+    });
+}
+
+fn check_converged<M: Mode>(cluster: &Cluster<M>) -> Result<(), String> {
+    let ends = |member| cluster.view(member).map(|view| (view.log_range().1, view.dispatched()));
+    let end = ends(0).map(|(end, _)| (end, end));
+    match end.is_some() && (0..cluster.members.len()).all(|member| ends(member) == end) {
+        true => Ok(()),
+        false => Err(format!("the logs do not converge: {}", M::describe(cluster))),
+    }
+}
+
+fn check_served(view: &View, message: &Acknowledged) -> Result<(), String> {
+    let Acknowledged { at, queue, offset, body } = message;
+    let request =
+        ReadRequest { topic: TOPIC, queue: *queue, from: *offset, max_messages: 1, max_bytes: 1 << 20, filter: None };
+    let read = view.read(&request, ReadMode::Blocking).map_err(|error| format!("cannot read: {error:?}"))?;
+    let record = read.messages.first().and_then(|bytes| RecordView::parse(bytes, BodyCrc::Check).ok());
+    match record.is_some_and(|record| record.queue_offset == *offset && record.body == *body) {
+        true => Ok(()),
+        false => Err(format!("has lost message {offset} of queue {queue}, acknowledged at {at}: {:?}", read.status)),
+    }
+}
