@@ -345,6 +345,7 @@ pub(crate) fn namesrv_default(key: &str, container: &Values, host_env: &HostEnv)
 /// Returns the computed default of a broker key, which may depend on the keys listed before it in `keys/`.
 pub(crate) fn broker_default(key: &str, broker: &Values, host_env: &HostEnv) -> Option<Value> {
     match key {
+        "brokerRole" => Some(Value::Text(default_role(broker).to_owned())),
         "dLegerGroup" => Some(Value::Text(broker.text("brokerName").to_owned())),
         "haListenPort" => Some(Value::Int(broker.number::<i64>("listenPort") + 1)),
         "brokerIP1" => Some(Value::Ip(host_env.local_address)),
@@ -367,8 +368,18 @@ pub(crate) fn default_in_sync_replicas(broker: &Values) -> i64 {
     replicas_of_role(broker).min(broker.number("totalReplicas"))
 }
 
-/// Returns the number of replicas that `brokerRole` implies. With elections, that key is ignored.
+/// A master whose file gives it a slave waits for that slave.
+fn default_role(broker: &Values) -> &'static str {
+    let has_slave = broker.optional_number::<i64>("totalReplicas").is_some_and(|total| total > 1);
+    if has_slave && !is_elected(broker) { "SYNC_MASTER" } else { "ASYNC_MASTER" }
+}
+
+/// Returns the number of replicas that `brokerRole` implies.
 fn replicas_of_role(broker: &Values) -> i64 {
-    let is_elected = broker.bool("enableControllerMode") || broker.bool("enableDLegerCommitLog");
-    if broker.text("brokerRole") == "SYNC_MASTER" && !is_elected { 2 } else { 1 }
+    if broker.text("brokerRole") == "SYNC_MASTER" && !is_elected(broker) { 2 } else { 1 }
+}
+
+/// Returns whether an election chooses the broker's role, so that `brokerRole` is ignored.
+fn is_elected(broker: &Values) -> bool {
+    broker.bool("enableControllerMode") || broker.bool("enableDLegerCommitLog")
 }

@@ -84,7 +84,8 @@ async fn status_and_doctor_show_containers_differing_settings_and_a_dead_host() 
     let store = tempfile::tempdir()?;
     let mut cluster = prepare_nodes(&[LOOPBACK, "127.0.0.2"], BYTES_PER_SECOND);
     let neighbor = format!("{}storePathRootDir = {:?}\n", broker_table("b", free_port()), store.path());
-    write_replica(&cluster.hosts[0], "totalReplicas = 2\nfileReservedTime = 1\nenabledAppendPropCRC = false\n");
+    let master = "brokerRole = 'ASYNC_MASTER'\ntotalReplicas = 2\nfileReservedTime = 1\nenabledAppendPropCRC = false\n";
+    write_replica(&cluster.hosts[0], master);
     write_replica(&cluster.hosts[1], &(slave(1) + &neighbor));
     cluster.start();
     cluster.await_health(3);

@@ -77,7 +77,7 @@ async fn metrics_show_down_missing_and_unreplicated_brokers() -> TestResult<()> 
     let occupied_port = TcpListener::bind(("127.0.0.1", port_b))?;
     let dir = tempfile::tempdir()?;
     let tables = broker_table("a", port_a)
-        + "totalReplicas = 2\n"
+        + "brokerRole = \"ASYNC_MASTER\"\ntotalReplicas = 2\n"
         + &slave_table("a", 1, slave_port, dir.path())
         + &broker_table("b", port_b);
     let running = TestContainer::start_in(dir, &tables, |env| env).await?;

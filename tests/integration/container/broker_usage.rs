@@ -16,8 +16,8 @@ fn names(page: &Value) -> Vec<&str> {
 async fn brokers_are_listed_by_problems_then_load_then_name() -> TestResult<()> {
     const RANKED: [&str; 4] = ["b30", "b20", "b2", "b10"];
     // The last broker lacks a slave.
-    let tables =
-        ["b2", "b10", "b20", "b30"].map(|name| broker_table(name, free_port())).concat() + "totalReplicas = 2\n";
+    let tables = ["b2", "b10", "b20", "b30"].map(|name| broker_table(name, free_port())).concat()
+        + "brokerRole = \"ASYNC_MASTER\"\ntotalReplicas = 2\n";
     let running = TestContainer::start(&tables).await?;
     let shell = Shell::new(&running.namesrv);
     shell.ok("topic create t --broker b20");

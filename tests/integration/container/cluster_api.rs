@@ -155,7 +155,9 @@ async fn a_hung_broker_is_reported_and_the_others_are_still_listed() -> TestResu
 
 #[apply(simulated_test!)]
 async fn a_dead_machine_is_one_problem_and_its_brokers_keep_their_rows() -> TestResult<()> {
-    let viewer = TestContainer::start(&(broker_table("a", free_port()) + "totalReplicas = 2\n")).await?;
+    let viewer =
+        TestContainer::start(&(broker_table("a", free_port()) + "brokerRole = \"ASYNC_MASTER\"\ntotalReplicas = 2\n"))
+            .await?;
     let tables =
         broker_table("a", free_port()) + SLAVE + &broker_table("b", free_port()) + &broker_table("c", free_port());
     let machine = viewer.start_peer(&tables, |env| env).await?;

@@ -68,7 +68,7 @@ impl Group {
     }
 
     async fn master_and_slave(settings: &str) -> TestResult<Group> {
-        let roles = ["", "brokerRole = \"SLAVE\"\nbrokerId = 1\n"];
+        let roles = ["brokerRole = \"ASYNC_MASTER\"\n", "brokerRole = \"SLAVE\"\nbrokerId = 1\n"];
         Group::start(2, "", |number, _| format!("{}{settings}", roles[number])).await
     }
 

@@ -114,7 +114,9 @@ pub(super) fn assert_fields_are_documented(name: &str, response: &Value) {
 #[apply(simulated_test!)]
 async fn api_reports_the_cluster_with_the_documented_fields() -> TestResult<()> {
     let (dir, a, members) = (tempfile::tempdir()?, free_port(), [(); 3].map(|()| free_port()));
-    let tables = broker_table("a", a) + "totalReplicas = 2\n" + &member_tables("d", &members, dir.path()).concat();
+    let tables = broker_table("a", a)
+        + "brokerRole = \"ASYNC_MASTER\"\ntotalReplicas = 2\n"
+        + &member_tables("d", &members, dir.path()).concat();
     let running = TestContainer::start_in(dir, &tables, |env| env).await?;
     let (peer, a) = (TestClient::new(), format!("127.0.0.1:{a}"));
     for (topic, group, messages) in [("orders", "billing", 3), ("clicks", "search", 5)] {

@@ -124,7 +124,8 @@ async fn check_failures_and_clients(browser: &mut Browser) -> TestResult<()> {
     let (dir, a, b, faults) = (tempfile::tempdir()?, free_port(), free_port(), Arc::new(Faults::default()));
     let disk = FaultyDisk { dir: dir.path().join("b"), faults: Arc::clone(&faults) };
     let tables = format!(
-        "{}totalReplicas = 2\nhaMaxGapNotInSync = \"64KiB\"\n{}flushDiskType = \"SYNC_FLUSH\"\n\
+        "{}brokerRole = \"ASYNC_MASTER\"\ntotalReplicas = 2\nhaMaxGapNotInSync = \"64KiB\"\n\
+         {}flushDiskType = \"SYNC_FLUSH\"\n\
          [security]\nhttp.require_credentials = true\nhttp.user = \"viewer\"\nhttp.password = \"{PASSWORD}\"\n",
         broker_table("a", a),
         broker_table("b", b)

@@ -34,10 +34,10 @@ pub(super) const KEYS: &[Key] = &[
         "0 for a master, greater than 0 for a slave. With enableControllerMode, any number that distinguishes the \
          replicas in one container; -1 counts as 0.",
     ),
-    Key::new(
+    Key::with_derived_default(
         "brokerRole",
         Kind::Words(&["ASYNC_MASTER", "SYNC_MASTER", "SLAVE"]),
-        "ASYNC_MASTER",
+        "SYNC_MASTER if totalReplicas is above 1, otherwise ASYNC_MASTER",
         "Role of the broker.",
     ),
     Key::new(

@@ -1,7 +1,7 @@
 //! Tests of the defaults that decide what an acknowledgement means.
 
 use super::{fake_host, load};
-use crate::{Broker, FlushDiskType};
+use crate::{Broker, FlushDiskType, Role};
 
 const SYNC_MASTER: &str = "brokerRole = 'SYNC_MASTER'\n";
 const CONTROLLED: &str = "enableControllerMode = true\ncontrollerAddr = 'x:1'\n";
@@ -73,4 +73,18 @@ fn a_reload_notices_a_minimum_that_replaces_the_derived_one() {
         changes[0].risk.is_some()
     };
     assert_eq!([1, 2].map(is_risky), [true, false]);
+}
+
+#[test]
+fn a_master_without_a_role_waits_for_the_slave_that_its_file_counts() {
+    for (keys, role, in_sync) in [
+        ("", Role::AsyncMaster, 1),
+        ("totalReplicas = 1", Role::AsyncMaster, 1),
+        ("totalReplicas = 3", Role::SyncMaster, 2),
+        ("totalReplicas = 3\nbrokerRole = 'ASYNC_MASTER'", Role::AsyncMaster, 1),
+        (&format!("totalReplicas = 3\n{CONTROLLED}"), Role::AsyncMaster, 1),
+    ] {
+        let master = broker(keys);
+        assert_eq!((master.role, master.replication.in_sync), (role, in_sync), "{keys}");
+    }
 }
