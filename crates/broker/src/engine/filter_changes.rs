@@ -12,7 +12,7 @@ use crate::handlers::pull::diversion::{SettledPull, read_retries};
 use crate::handlers::pull::{not_found_response, on_empty_pull};
 use crate::messages::action::Action;
 use crate::messages::event::PullCompleted;
-use crate::tables::filter::groups::Loaded;
+use crate::tables::filter::groups::{Loaded, Role};
 use crate::tables::filter::saved_filters;
 use crate::tables::metadata::table::Table as _;
 
@@ -36,9 +36,9 @@ impl Core {
         }
     }
 
-    /// Loads the saved filters at the start, and when this broker becomes or ceases to be the master.
+    /// Loads the saved filters at the start, and when this broker's role changes.
     pub(super) fn load_filters_for_role(&mut self) {
-        if self.consumer_state.group_filters.loaded.is_none_or(|loaded| loaded.is_master != self.is_serving_master()) {
+        if self.consumer_state.group_filters.loaded.is_none_or(|loaded| loaded.role != self.role_for_filters()) {
             self.load_filters();
         }
     }
@@ -61,23 +61,25 @@ impl Core {
     pub(super) fn refresh_filters(&mut self) {
         self.follow_members();
         let revision = self.metadata.topics.change_count();
-        if self.consumer_state.group_filters.loaded.is_some_and(|it| !it.is_master && it.revision != revision) {
+        if self.consumer_state.group_filters.loaded.is_some_and(|it| it.role != Role::Master && it.revision != revision)
+        {
             self.load_filters();
         }
         self.consumer_state.group_filters.expire(self.context.time.steady);
     }
 
-    fn is_serving_master(&self) -> bool {
-        !self.context.is_slave() && self.ha.performs_master_duties(&self.context)
+    fn role_for_filters(&self) -> Role {
+        match self.context.is_slave() {
+            false if self.ha.performs_master_duties(&self.context) => Role::Master,
+            true if !self.ha.is_master_available(&self.context) => Role::LoneSlave,
+            _ => Role::Standby,
+        }
     }
 
     fn load_filters(&mut self) {
         let topics = &self.metadata.topics;
-        let loaded = Loaded {
-            at: self.context.time.steady,
-            is_master: self.is_serving_master(),
-            revision: topics.change_count(),
-        };
+        let loaded =
+            Loaded { at: self.context.time.steady, role: self.role_for_filters(), revision: topics.change_count() };
         self.consumer_state.group_filters.load(loaded, saved_filters::load(topics));
     }
 

@@ -5,16 +5,19 @@
 //!
 //! - A filter is live while a connected consumer has it, by its heartbeat or by its latest pop. A gRPC consumer changes
 //!   its filter without a heartbeat.
+//! - Java's Proxy pops for all its consumers over one connection, and sends no heartbeats. A filter that another one
+//!   *displaces* on such a connection therefore stays live for a heartbeat timeout after its last pop.
 //! - A group is *disputed* while a topic has several live filters. These filters are *kept* for a heartbeat timeout
 //!   after that. A filter that is only kept holds nothing but pull retries, so that those outlast the restart of their
 //!   only subscriber.
-//! - The master saves the kept filters (`saved_filters.rs`). For a slave, and for the next master during its first
-//!   heartbeat timeout, they are *awaited*: they are live although their consumers have not connected yet.
+//! - The master saves the kept filters (`saved_filters.rs`). For a slave they are *awaited*: they are live although their
+//!   consumers have not connected yet. That ends a heartbeat timeout after it has become master or has lost its master.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mqcontainer_protocol::body::heartbeat::{ConsumeType, MessageModel, SubscriptionData};
+use mqcontainer_protocol::codes::language;
 use mqcontainer_protocol::ids::Moment;
 use mqcontainer_protocol::topic_name;
 use mqcontainer_remoting::ConnectionId;
@@ -39,16 +42,22 @@ struct FilterUse {
     selector: Arc<Selector>,
     consumers: BTreeSet<ConnectionId>,
     kept_until: Option<Moment>,
+    /// When the filter ceases to be live as a displaced one.
+    displaced_until: Option<Moment>,
     is_awaited: bool,
 }
 
 impl FilterUse {
+    fn may_have_unknown_consumers(&self) -> bool {
+        self.is_awaited || self.displaced_until.is_some()
+    }
+
     fn is_live(&self) -> bool {
-        self.is_awaited || !self.consumers.is_empty()
+        self.may_have_unknown_consumers() || !self.consumers.is_empty()
     }
 
     fn is_kept(&self) -> bool {
-        self.is_awaited || self.kept_until.is_some()
+        self.may_have_unknown_consumers() || self.kept_until.is_some()
     }
 }
 
@@ -68,7 +77,13 @@ impl TopicFilters {
     fn entry(&mut self, selector: Arc<Selector>) -> &mut FilterUse {
         let index = self.0.iter().position(|it| it.selector == selector).unwrap_or_else(|| {
             self.0.reserve_exact(1);
-            self.0.push(FilterUse { selector, consumers: BTreeSet::new(), kept_until: None, is_awaited: false });
+            self.0.push(FilterUse {
+                selector,
+                consumers: BTreeSet::new(),
+                kept_until: None,
+                displaced_until: None,
+                is_awaited: false,
+            });
             self.0.len() - 1
         });
         &mut self.0[index]
@@ -77,6 +92,16 @@ impl TopicFilters {
     fn remove(&mut self, connection: ConnectionId) {
         let may_keep = self.0.len() <= KEPT_FILTERS_MAX;
         self.0.retain_mut(|it| !it.consumers.remove(&connection) || it.is_live() || may_keep && it.is_kept());
+    }
+
+    /// Lets the filter of `connection` stay live until `until`, if `next` is about to replace it.
+    fn displace(&mut self, connection: ConnectionId, next: &Selector, until: Moment) {
+        if self.0.len() <= KEPT_FILTERS_MAX
+            && let Some(current) = self.0.iter_mut().find(|it| it.consumers.contains(&connection))
+            && *current.selector != *next
+        {
+            current.displaced_until = current.displaced_until.max(Some(until));
+        }
     }
 
     /// Keeps the filters in use if they differ. Returns whether one was not kept before.
@@ -91,7 +116,10 @@ impl TopicFilters {
     }
 
     fn expire(&mut self, now: Moment, stops_awaiting: bool) {
-        self.0.iter_mut().for_each(|it| it.is_awaited &= !stops_awaiting);
+        for filter in &mut self.0 {
+            filter.is_awaited &= !stops_awaiting;
+            filter.displaced_until.take_if(|until| *until <= now);
+        }
         self.keep_if_disputed(now);
         self.0.retain_mut(|it| {
             it.kept_until.take_if(|until| *until <= now);
@@ -129,10 +157,19 @@ pub(crate) struct GroupFilters {
     pub(crate) loaded: Option<Loaded>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Master,
+    /// A slave of a master that is up, or a master that does not serve yet.
+    Standby,
+    /// A slave without a master. The consumers come to it, and nobody updates the saved filters.
+    LoneSlave,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Loaded {
     pub(crate) at: Moment,
-    pub(crate) is_master: bool,
+    pub(crate) role: Role,
     /// The change count of the topic table, which holds the saved filters.
     pub(crate) revision: u64,
 }
@@ -155,10 +192,12 @@ impl GroupFilters {
             }
             return self.forget_pops(connection, |pair| pair.group == group);
         };
-        // Java's DefaultMQPullConsumer lists its topics with `*` and version 0, whatever its pulls select.
+        // A DefaultMQPullConsumer lists its topics with `*`, whatever its pulls select. Java's differs from a lite pull
+        // consumer by the version 0, and the C++ client has no lite pull consumer.
+        let is_cpp = sharing.and_then(|it| it.members.get(&connection)).is_some_and(|it| it.language == language::CPP);
         let is_stated = |subscription: &&SubscriptionData| {
             let is_placeholder = member.consume_type == ConsumeType::ConsumeActively
-                && subscription.sub_version == 0
+                && (subscription.sub_version == 0 || is_cpp)
                 && expression_of(subscription) == Expression::ALL;
             !is_placeholder && !topic_name::is_retry(&subscription.topic)
         };
@@ -199,7 +238,12 @@ impl GroupFilters {
         let total = self.pop_bytes - self.pops.get(&key).map_or(0, |earlier| earlier.bytes) + bytes;
         if total <= POP_BYTES_MAX {
             self.pop_bytes = total;
-            self.pops.insert(key, LastPop { at: now, bytes });
+            if let Some(earlier) = self.pops.insert(key, LastPop { at: now, bytes })
+                && !self.heartbeats.contains_key(&(connection, Arc::clone(&pair.group)))
+                && let Some(filters) = self.groups.get_mut(&pair.group).and_then(|it| it.get_mut(&pair.topic))
+            {
+                filters.displace(connection, &selector, earlier.at.plus(HEARTBEAT_TIMEOUT_MILLIS));
+            }
             self.set(now, &pair.group, &pair.topic, connection, Arc::clone(&selector));
         }
         selector
@@ -234,8 +278,9 @@ impl GroupFilters {
         own: &Arc<Selector>,
         ignored: Option<ConnectionId>,
     ) -> Option<ReadFilters> {
-        let has_other_consumer =
-            |it: &FilterUse| it.is_awaited || it.consumers.iter().any(|connection| Some(*connection) != ignored);
+        let has_other_consumer = |it: &FilterUse| {
+            it.may_have_unknown_consumers() || it.consumers.iter().any(|connection| Some(*connection) != ignored)
+        };
         let others = other_filters(self.groups.get(group)?, topic, Some(own), has_other_consumer);
         (!others.is_empty()).then(|| ReadFilters { own: Some(Arc::clone(own)), others })
     }
@@ -294,7 +339,7 @@ impl GroupFilters {
         for (connection, pair) in idle {
             self.forget_pop(connection, pair);
         }
-        let stops_awaiting = self.loaded.is_some_and(|loaded| loaded.is_master && has_passed(loaded.at));
+        let stops_awaiting = self.loaded.is_some_and(|loaded| loaded.role != Role::Standby && has_passed(loaded.at));
         self.unsaved.extend(self.disputed.iter().cloned());
         self.disputed.retain(|group| {
             let Some(topics) = self.groups.get_mut(group) else { return false };

@@ -14,8 +14,8 @@ use crate::messages::event::Event;
 #[test]
 fn a_message_wakes_one_matching_poll() {
     let test_broker = &mut broker("", &[]);
-    let polls = [("queueId", "1"), ("exp", "B"), ("exp", "A"), ("exp", "A")]
-        .map(|field| start_long_poll(test_broker, &[field]));
+    let polls = [("1", "A"), ("-1", "B"), ("-1", "A"), ("-1", "A")]
+        .map(|(queue, tag)| start_long_poll(test_broker, &[("queueId", queue), ("exp", tag)]));
     // The count excludes the first poll, which waits for a specific queue.
     assert_eq!(call(test_broker, request::POLLING_INFO, &[]).ext.get("pollingNum"), Some("3"));
     test_broker.produce("t", 0, "c", "TAGS\u{1}C");

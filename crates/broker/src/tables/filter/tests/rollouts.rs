@@ -1,6 +1,6 @@
 //! Rollouts of group `g` on queue 0 of topic `t`. A message's body is its tag.
 
-use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::codes::{language, request, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::java_hash::string_hash;
 use mqcontainer_protocol::record::{BodyCrc, records};
@@ -8,6 +8,7 @@ use mqcontainer_remoting::ConnectionId;
 use serde_json::json;
 
 use crate::basics::request::RequestId;
+use crate::engine::core::LoadedMetadata;
 use crate::messages::event::Event;
 use crate::testing::messages::{advance_seconds, bodies, broker_with_topic, messages, property, send, update_topic};
 use crate::testing::{TestBroker, command};
@@ -306,6 +307,46 @@ fn a_restarted_master_awaits_the_members_that_have_not_returned() {
 }
 
 #[test]
+fn a_slave_awaits_members_until_it_has_been_without_a_master_for_two_minutes() {
+    let slave = "brokerRole = 'SLAVE'\nbrokerId = 1\nslaveReadEnable = true";
+    let master = start(&[OLD, NEW], "refunded paid");
+    let topics = Some(master.machine.core.metadata.topics.to_json());
+    let mut broker = master.restart_with_config(slave).reopen_with(&LoadedMetadata { topics, ..Default::default() });
+    broker.machine.core.ha.links.leader_address = Some("10.0.0.1:10912".to_owned());
+    OLD.stay(&mut broker, 140);
+    assert_eq!(OLD.pull(&mut broker, "t", 0), ">0");
+    broker.machine.core.ha.links.leader_address = None;
+    OLD.stay(&mut broker, 100);
+    assert_eq!(OLD.pull(&mut broker, "t", 0), ">0");
+    OLD.stay(&mut broker, 40);
+    assert_eq!(OLD.pull(&mut broker, "t", 0), "paid>2");
+}
+
+#[test]
+fn the_consumers_of_a_java_proxy_share_a_connection_but_not_a_filter() {
+    for [old, new] in ROLLOUTS.map(|members| members.map(|member| Member { id: 4, ..member })) {
+        let mut broker = start(&[], "");
+        assert_eq!([new, old].map(|member| member.pop(&mut broker, &[])), ["", ""]);
+        send_tags(&mut broker, "refunded");
+        assert_eq!([old, new].map(|member| member.pop(&mut broker, &[("invisibleTime", "900000")])), ["", "refunded"]);
+        send_tags(&mut broker, "refunded paid");
+        for (seconds, expected) in [(0, ""), (100, ""), (40, "paid")] {
+            advance_seconds(&mut broker, seconds);
+            assert_eq!(old.pop(&mut broker, &[]), expected, "after another {seconds} s");
+        }
+    }
+}
+
+#[test]
+fn a_member_that_pops_with_another_filter_does_not_wait_for_itself() {
+    let mut broker = start(&[NEW], "");
+    assert_eq!(NEW.pop(&mut broker, &[]), "");
+    send_tags(&mut broker, "refunded paid");
+    assert_eq!(Member { id: NEW.id, ..OLD }.pop(&mut broker, &[]), "paid");
+    assert!(!has_saved_filters(&broker));
+}
+
+#[test]
 fn a_pull_without_a_heartbeat_is_not_left_to_the_clients_filter_during_a_rollout() {
     let mut broker = start(&[NEW], "");
     let held = Member { id: 4, ..OLD }.start_pull(&mut broker, "t", 0, "2");
@@ -333,10 +374,15 @@ fn agreeing_and_broadcasting_members_skip_as_they_read() {
 
 #[test]
 fn the_placeholder_of_a_pull_consumer_is_no_filter() {
-    let mut broker = start(&[OLD], "refunded paid");
-    let subscription = json!({ "topic": "t", "subString": "*", "subVersion": 0 });
-    let group = json!({ "groupName": "g", "consumeType": "CONSUME_ACTIVELY", "subscriptionDataSet": [subscription] });
-    let heartbeat = json!({ "clientID": "1", "consumerDataSet": [group] });
-    assert_eq!(broker.call(request::HEART_BEAT, &[], &heartbeat.to_string()).code, 0);
-    assert_eq!(OLD.pull(&mut broker, "t", 0), "paid>2");
+    let clients = [(language::JAVA, 0, "paid>2"), (language::CPP, 7, "paid>2"), (language::JAVA, 7, ">0")];
+    for (language, version, expected) in clients {
+        let mut broker = start(&[OLD], "refunded paid");
+        let subscription = json!({ "topic": "t", "subString": "*", "subVersion": version });
+        let group =
+            json!({ "groupName": "g", "consumeType": "CONSUME_ACTIVELY", "subscriptionDataSet": [subscription] });
+        let heartbeat = json!({ "clientID": "1", "consumerDataSet": [group] });
+        let heartbeat = Command { language, ..command(request::HEART_BEAT, &[], heartbeat.to_string()) };
+        assert_eq!(NEW.call(&mut broker, heartbeat).code, 0);
+        assert_eq!(OLD.pull(&mut broker, "t", 0), expected, "{language} {version}");
+    }
 }
