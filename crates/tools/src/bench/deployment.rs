@@ -18,13 +18,15 @@ pub struct Broker<'a> {
 }
 
 impl Broker<'_> {
-    /// Returns the text of the `.conf` file.
+    /// Returns the text of the `.conf` file. It sets Java's default for forced cleaning, because many loads have no
+    /// consumer, and mqcontainer would refuse their sends at the broker's share of the disk.
     pub fn conf(&self) -> String {
         let Broker { name, id, port, namesrv, store, extra_lines } = self;
         let store = store.display();
         format!(
             "brokerClusterName=DefaultCluster\nbrokerName={name}\nbrokerId={id}\nbrokerIP1=127.0.0.1\nlistenPort={port}\n\
-             namesrvAddr={namesrv}\nstorePathRootDir={store}\nstorePathCommitLog={store}/commitlog\n{extra_lines}"
+             namesrvAddr={namesrv}\nstorePathRootDir={store}\nstorePathCommitLog={store}/commitlog\n\
+             cleanFileForciblyEnable=true\n{extra_lines}"
         )
     }
 }
