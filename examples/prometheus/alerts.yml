@@ -109,7 +109,9 @@ groups:
         annotations:
           summary: >-
             {{ $labels.node_id }} keeps {{ $value | humanize1024 }}B for unread messages in {{ $labels.topic }}, and refuses sends once its space is used up.
-            {{ if $labels.consumer_group -}}
+            {{ if match "^(%LMQ%|rmq_sys_|RMQ_SYS_|SCHEDULE_TOPIC_|TRANS_CHECK_)" $labels.topic -}}
+            No command removes them; mqcontainer status says what to do
+            {{- else if $labels.consumer_group -}}
             Let the group {{ $labels.consumer_group }} catch up, or skip them with mqcontainer group reset '{{ $labels.consumer_group }}' --topic '{{ $labels.topic }}' --to last
             {{- else -}}
             No group has read them; remove them with mqcontainer topic purge '{{ $labels.topic }}' --before DURATION

@@ -189,6 +189,7 @@ tests:
       - { series: 'mqcontainer_store_held_bytes{node_id="a",broker_id="0",topic="orders",consumer_group="billing"}', values: 2048x10 stale }
       - { series: 'mqcontainer_store_held_bytes{node_id="a",broker_id="1",topic="orders",consumer_group="billing"}', values: 1024x10 stale }
       - { series: 'mqcontainer_store_held_bytes{node_id="b",broker_id="0",topic="logs"}', values: 1024x10 stale }
+      - { series: 'mqcontainer_store_held_bytes{node_id="c",broker_id="0",topic="rmq_sys_wheel_timer"}', values: 1024x10 stale }
     alert_rule_test:
       - alertname: UnreadMessagesHoldSpace
         eval_time: 5m
@@ -203,6 +204,11 @@ tests:
               summary: >-
                 b keeps 1kiB for unread messages in logs, and refuses sends once its space is used up.
                 No group has read them; remove them with mqcontainer topic purge 'logs' --before DURATION
+          - exp_labels: { severity: critical, node_id: c, topic: rmq_sys_wheel_timer }
+            exp_annotations:
+              summary: >-
+                c keeps 1kiB for unread messages in rmq_sys_wheel_timer, and refuses sends once its space is used up.
+                No command removes them; mqcontainer status says what to do
       - alertname: UnreadMessagesHoldSpace
         eval_time: 15m
         exp_alerts: []

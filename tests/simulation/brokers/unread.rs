@@ -5,7 +5,9 @@ use mqcontainer::broker::messages::event::Event;
 use mqcontainer::broker::tables::offsets::ConsumerOffsets;
 use mqcontainer::protocol::codes::{own, request, response};
 use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::pop::{PopResponse, init_mode};
 use mqcontainer::protocol::ids::{QueueId, QueueOffset};
+use mqcontainer::protocol::pop::Receipts;
 use mqcontainer::protocol::record::{BodyCrc, records};
 use mqcontainer::protocol::topic_name;
 use mqcontainer::store::{ReadMode, StoreLimit};
@@ -168,11 +170,13 @@ fn a_broadcasting_group_holds_its_topic_across_a_restart() {
     let broker = &mut with_message("");
     consume(broker, "g", TOPIC);
     subscribe(broker, "caches", "BROADCASTING");
+    broker.advance(30_000);
+    broker.crash(Crash::Process, 0);
     run_short_of_space(broker);
     assert_held(broker, TOPIC, Some("caches"));
-    assert!(broker.view().space_holder().unwrap().is_broadcasting);
-    broker.crash(Crash::Process, 0);
+    subscribe(broker, "caches", "BROADCASTING");
     assert_held(broker, TOPIC, Some("caches"));
+    assert!(broker.view().space_holder().unwrap().is_broadcasting);
     purge(broker, TOPIC);
     assert_freed(broker);
 }
@@ -300,6 +304,36 @@ fn a_full_disk_refuses_sends_until_the_group_catches_up() {
     assert_eq!(broker.send("again", &[]).code, response::SUCCESS);
 }
 
+/// gRPC clients consume with these requests.
+#[test]
+fn pops_and_acknowledgements_free_a_full_disk() {
+    let broker = &mut with_message("");
+    broker.disk.set_size(DISK_BYTES);
+    broker.advance(10_000);
+    assert!(send_until_refused(broker, |_| {}).unwrap().contains("diskSpaceWarningLevelRatio"));
+    assert_held(broker, TOPIC, None);
+    let of_group = |mut command: Command| {
+        command.ext.set("consumerGroup", "g");
+        command.ext.set("topic", TOPIC);
+        command
+    };
+    for _ in 0..5 {
+        let mut pop = command(request::POP_MESSAGE, &[("queueId", &0), ("maxMsgNums", &16), ("invisibleTime", &9_000)]);
+        pop.ext.set("initMode", init_mode::MIN);
+        let popped = call(broker, of_group(pop));
+        let header = PopResponse::decode(&popped.ext).unwrap();
+        let receipts = Receipts::read(&header, "b").unwrap();
+        for record in records(&popped.body.to_bytes(), BodyCrc::Check).map(Result::unwrap) {
+            let handle = receipts.handle(TOPIC, record.queue_id, record.queue_offset).unwrap();
+            let mut ack = command(request::ACK_MESSAGE, &[("queueId", &0), ("offset", &record.queue_offset)]);
+            ack.ext.set("extraInfo", handle);
+            call(broker, of_group(ack));
+        }
+    }
+    assert!(has_cleaned(broker) && broker.view().queue_range(TOPIC, QueueId(0)).min.0 <= 80);
+    assert_eq!(broker.send("again", &[]).code, response::SUCCESS);
+}
+
 #[test]
 fn only_consumed_messages_may_use_the_share_of_a_neighbor() {
     let broker = &mut with_message("replicasPerDiskPartition = 2");
@@ -318,6 +352,42 @@ fn only_consumed_messages_may_use_the_share_of_a_neighbor() {
     broker.advance(2_000);
     assert_eq!(send_until_refused(broker, |broker| consume(broker, "g", TOPIC)), None);
     assert!(broker.disk.used_bytes() > DISK_BYTES * 80 / 100);
+}
+
+#[test]
+fn pending_work_may_not_use_the_share_of_a_neighbor() {
+    let kinds: [(&str, &[(&str, &str)]); 3] = [
+        (topic_name::WHEEL_TIMER, &[("TIMER_DELAY_SEC", "7200")]),
+        (topic_name::SCHEDULE, &[("DELAY", "18")]),
+        (topic_name::TRANSACTION_HALF, &[("TRAN_MSG", "true"), ("PGROUP", "p")]),
+    ];
+    for (topic, properties) in kinds {
+        let broker = &mut Broker::new(0, "flushDiskType = \"SYNC_FLUSH\"\nreplicasPerDiskPartition = 2");
+        broker.disk.set_size(DISK_BYTES);
+        broker.advance(10_000);
+        let refusal = (0..DISK_BYTES / 3_000).find_map(|number| {
+            broker.advance(100);
+            Some(broker.send(&format!("{number:0>1500}"), properties)).filter(|it| it.code != response::SUCCESS)
+        });
+        assert!(refusal.unwrap().remark.unwrap().contains("this broker's share"), "{topic}");
+        let usage = broker.view().usage();
+        let percent_of_share = 100 * usage.log_bytes.unsigned_abs() / usage.share.share_bytes;
+        assert!((90..110).contains(&percent_of_share), "{topic}: {percent_of_share}%");
+        assert_held(broker, topic, None);
+    }
+}
+
+#[test]
+fn an_old_timer_counts_only_with_its_own_size() {
+    let broker = &mut with_message("replicasPerDiskPartition = 2");
+    broker.disk.set_size(DISK_BYTES);
+    broker.send_timer("late", HOUR_MILLIS);
+    broker.advance(10_000);
+    while broker.view().usage().log_bytes.unsigned_abs() < DISK_BYTES as u64 * 60 / 100 {
+        assert_eq!(broker.send(&"x".repeat(1_500), &[]).code, response::SUCCESS);
+        consume(broker, "g", TOPIC);
+    }
+    assert_eq!(broker.view().space_holder(), None);
 }
 
 #[test]

@@ -90,7 +90,7 @@ pub fn describe_space_holder(holder: &SpaceHolder, replica: &dyn Display, subjec
         }
         (Some(group), _) => format!("the group {group} has unread messages in {topic}"),
         (None, Some(group)) => format!("the group {group} has dead letters"),
-        (None, None) => format!("no group has read {topic}"),
+        (None, None) => pending_work(topic).map_or_else(|| format!("no group has read {topic}"), str::to_owned),
     };
     let description = format!(
         "{cause}, so {replica} must keep {} MiB of its commit log, and refuses sends once its space is used up",
@@ -98,6 +98,15 @@ pub fn describe_space_holder(holder: &SpaceHolder, replica: &dyn Display, subjec
     );
     let next_step = Some(advise_on_space_holder(holder));
     Finding { next_step, is_disk_warning: true, ..Finding::warning(subject, description) }
+}
+
+/// Describes the pending work that a system topic holds.
+fn pending_work(topic: &str) -> Option<&'static str> {
+    match topic {
+        topic_name::WHEEL_TIMER | topic_name::SCHEDULE => Some("delayed messages are waiting"),
+        topic_name::TRANSACTION_HALF => Some("transactions are open"),
+        _ => None,
+    }
 }
 
 fn advise_on_space_holder(holder: &SpaceHolder) -> String {
@@ -118,6 +127,7 @@ fn advise_on_space_holder(holder: &SpaceHolder) -> String {
         (None, Some(group)) => {
             format!("Resend them with {}, or remove them with {purge}.", Advice::resend_dead_letters(group))
         }
+        _ if pending_work(topic).is_some() => "Wait until they are delivered, or add space.".to_owned(),
         _ if holder.may_purge => format!("Consume the topic, or remove its older messages with {purge}."),
         _ => "Consume the messages, lower fileReservedTime, or add space.".to_owned(),
     }

@@ -418,6 +418,7 @@ fn one_warning_names_the_holder_of_the_space_and_a_command_that_applies() {
         ),
         (r#"{"topic":"t","mayPurge":true}"#, "no group has read t", "topic purge t --before"),
         (r#"{"topic":"%DLQ%g","mayPurge":true}"#, "the group g has dead letters", "dlq resend g"),
+        (r#"{"topic":"rmq_sys_wheel_timer"}"#, "delayed messages are waiting", "add space"),
         (r#"{"topic":"%LMQ%q","group":"g"}"#, "the group g has unread", "lower fileReservedTime"),
     ];
     for (holder, cause, remedy) in rows {

@@ -28,11 +28,12 @@ impl Core {
         }
     }
 
-    /// Updates the filters of the members that have sent a heartbeat or have left.
+    /// Records what the members read that have sent a heartbeat or have left.
     pub(super) fn follow_members(&mut self) {
-        let (now, consumers) = (self.context.time.steady, &mut self.clients.consumers);
-        for (group, connection) in consumers.take_changed_members() {
-            self.consumer_state.group_filters.follow(now, consumers, group, connection);
+        let now = self.context.time.steady;
+        for (group, connection) in self.clients.consumers.take_changed_members() {
+            self.record_if_broadcasting(&group);
+            self.consumer_state.group_filters.follow(now, &self.clients.consumers, group, connection);
         }
     }
 

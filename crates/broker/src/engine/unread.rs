@@ -6,50 +6,65 @@
 use std::sync::Arc;
 
 use mqcontainer_protocol::body::heartbeat::MessageModel;
-use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_protocol::ids::{QueueId, QueueOffset};
 use mqcontainer_protocol::topic_name;
 use mqcontainer_store::Store;
 
 use super::core::Core;
+use super::retention_pins::oldest_pending_messages;
 use crate::basics::context::BrokerContext;
 use crate::features::lite::attributes;
+use crate::features::retention::pending::PendingQueue;
 use crate::features::retention::rules::RetentionRules;
 use crate::features::retention::unread::Readers;
+use crate::handlers::offsets::added_queues::start_at_first;
 use crate::tables::clients::Clients;
 use crate::tables::clients::registry::ConsumerGroup;
 use crate::tables::metadata::Metadata;
+use crate::tables::offsets::TopicGroup;
 
 impl Core {
     /// Gives the next disk usage check a search for unread messages, if it wants one and this broker knows its groups.
-    pub(super) fn offer_unread_search(&mut self, store: &mut Store) {
+    pub(super) fn offer_unread_search(&self, store: &mut Store) {
         let knows_groups = self.ha.condition.lost_tables.is_empty()
             && self.ha.metadata_replay.is_none()
             && (!self.context.is_slave() || self.ha.condition.has_fetched_offsets);
         if !store.wants_unread_search() || !knows_groups {
             return;
         }
-        if !self.context.is_slave() {
-            self.record_broadcasting_groups();
-        }
-        let (readers, view) = (self.readers(), self.context.view.clone());
-        store.set_unread_search(Box::new(move || readers.search(&view)));
+        let (readers, pending, view) = (self.readers(), self.pending_queues(), self.context.view.clone());
+        store.set_unread_search(Box::new(move || readers.search(&view, &pending)));
     }
 
-    /// Gives each broadcasting group an offset at the start of its queues. Its consumers commit none, so a restarted
-    /// broker and the other replicas would otherwise not know that it reads the topic.
-    fn record_broadcasting_groups(&mut self) {
-        let Core { clients, metadata, consumer_state, context, .. } = self;
-        let groups = known_groups(clients, metadata, context);
-        for (group, consumers) in groups.filter(|(_, it)| it.message_model == MessageModel::Broadcasting) {
-            for (topic, config) in consumers.last_subscribed_topics().filter_map(|topic| metadata.topics.get(topic)) {
-                for queue in (0..config.read_queue_nums).map(QueueId) {
-                    if consumer_state.offsets.get(topic, group, queue).is_none() {
-                        let start = context.view.queue_range(topic, queue).min;
-                        consumer_state.offsets.commit(context.time.wall, topic, group, queue, start);
-                    }
-                }
+    /// Gives a broadcasting group an offset at the start of the topics in its last heartbeat. Its consumers commit none,
+    /// so a restarted broker and the other replicas would otherwise not know that it reads them.
+    pub(super) fn record_if_broadcasting(&mut self, group: &Arc<str>) {
+        let Core { clients, metadata, consumer_state, ha, context, .. } = self;
+        let consumers = clients.consumers.get(group).filter(|it| it.message_model == MessageModel::Broadcasting);
+        let Some(consumers) = consumers else { return };
+        if context.is_slave() || !ha.accepts_offset_commits(context) || metadata.groups.get(group).is_none() {
+            return;
+        }
+        for (topic, config) in consumers.subscriptions.keys().filter_map(|topic| metadata.topics.get(topic)) {
+            let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
+            if !topic_name::is_retry(topic) && !consumer_state.offsets.contains(&pair) {
+                start_at_first(&mut consumer_state.offsets, context, topic, group, 0..config.read_queue_nums);
             }
         }
+    }
+
+    fn pending_queues(&self) -> Vec<PendingQueue> {
+        let counts = self.pending_work().count(None);
+        let oldest = oldest_pending_messages(&self.consumer_state, &self.schedule);
+        let counted = |topic, from: Option<QueueOffset>, count: Option<i64>| {
+            Some(PendingQueue { topic, id: QueueId(0), from: from?, count: Some(count?) })
+        };
+        let level = |(id, from)| PendingQueue { topic: topic_name::SCHEDULE, id, from, count: None };
+        let levels = oldest.oldest_delayed_offsets.into_iter().map(level);
+        levels
+            .chain(counted(topic_name::WHEEL_TIMER, Some(QueueOffset(0)), counts.timers))
+            .chain(counted(topic_name::TRANSACTION_HALF, oldest.oldest_half_offset, counts.transactions))
+            .collect()
     }
 
     fn readers(&self) -> Readers {

@@ -18,7 +18,7 @@ pub struct DiskState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SpaceHolder {
-    /// The message's topic. The parent stands for a lite topic.
+    /// The message's topic. The parent stands for a lite topic, and a system topic for the pending work in it.
     pub topic: String,
     /// The group that has yet to consume the message, or `None` if the topic has no group.
     pub group: Option<String>,
@@ -26,7 +26,7 @@ pub struct SpaceHolder {
     pub is_broadcasting: bool,
     /// Whether the topic can be purged.
     pub may_purge: bool,
-    /// The size of the commit log from the message on.
+    /// The size of the commit log from the message on, and of the pending work before it.
     pub bytes: u64,
 }
 

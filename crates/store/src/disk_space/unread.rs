@@ -2,7 +2,7 @@
 //!
 //! The commit log is deleted from its start, so the oldest unread message holds everything after it. A store could not
 //! return that space to a neighbor. It therefore borrows beyond its share only for what it may delete, and refuses sends
-//! when the held part of its log fills the share.
+//! when the held part of its log and the pending work before it fill the share.
 
 use mqcontainer_env::DiskSpace;
 

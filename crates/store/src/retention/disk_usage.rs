@@ -45,7 +45,9 @@ pub type UnreadSearch = Box<dyn FnOnce() -> Unread + Send + Sync>;
 pub struct Unread {
     /// All messages before this position have been consumed, or are pending work.
     pub from: PhysicalOffset,
-    /// The owner of the unread message there, if there is one.
+    /// The approximate size of the pending work in the files before that position.
+    pub pending_bytes: u64,
+    /// The owner of the unread message there, or the topic of the pending work if that is larger.
     pub holder: Option<SpaceHolder>,
 }
 

@@ -121,6 +121,7 @@ pub(super) fn limit_to_share(
     bytes_max: u64,
 ) -> ByteLimits {
     // The limit moves with the consumers, so it is renewed before a log whose consumers keep up can reach it.
-    let disk_check_offset = limits.disk_check_offset.min(disk.log_end + (bytes_max / 4).cast_signed());
+    let interval = (bytes_max / 4).max(disk.file_bytes / 2);
+    let disk_check_offset = limits.disk_check_offset.min(disk.log_end + interval.cast_signed());
     ByteLimits { disk_check_offset, ..limits }.with_store_limit(StoreLimit::Share, held_from + bytes_max.cast_signed())
 }

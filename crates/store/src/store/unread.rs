@@ -45,7 +45,7 @@ impl Store {
     }
 
     /// Restricts `needs` to consumed files, and publishes who holds the others if that leaves too little space. Returns
-    /// how much of the log they may hold, if the store's share limits that.
+    /// how much of the log they may hold besides the pending work, if the store's share limits that.
     pub(super) fn keep_unread(
         &mut self,
         report: &DiskReport,
@@ -68,9 +68,12 @@ impl Store {
         };
         let (log_start, held_from) = (self.shared.log.start(), self.held_from(report));
         needs.held_from = Some(held_from);
+        let deletable_bytes = (held_from - log_start).unsigned_abs();
+        let pending_bytes = report.unread.as_ref().map_or(0, |unread| unread.pending_bytes).min(deletable_bytes);
         // The active file is never deleted, so nobody holds it.
         let active_file = PhysicalOffset(self.shared.log.file_start(report.input.written));
-        let is_held = held_from < active_file && space.is_short_without((held_from - log_start).unsigned_abs());
+        let is_held = (held_from < active_file || pending_bytes > space.file_bytes)
+            && space.is_short_without(deletable_bytes - pending_bytes);
         let holder = report.unread.as_ref().filter(|_| is_held).and_then(|unread| unread.holder.clone());
         self.shared.disk_status.set_space_holder(holder);
 
@@ -82,6 +85,6 @@ impl Store {
         if !std::mem::replace(&mut self.retention.wants_unread_search, wants_search) && wants_search {
             self.request_disk_check();
         }
-        space.held_bytes_max().filter(|_| report.unread.is_some())
+        space.held_bytes_max().filter(|_| report.unread.is_some()).map(|max| max.saturating_sub(pending_bytes))
     }
 }

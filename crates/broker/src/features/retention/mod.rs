@@ -9,6 +9,7 @@
 //! - No result is used after a truncation, because its position may then lie beyond newer messages.
 //! - A purge is acknowledged only when its record is dispatched, on disk and on the replicas that a message needs.
 
+pub(crate) mod pending;
 pub(crate) mod rules;
 #[cfg(test)]
 mod tests;

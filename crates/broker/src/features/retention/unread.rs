@@ -10,17 +10,19 @@
 //! | Dead letters | Those that `mqcontainer dlq` has resent or dropped count as consumed by one more group. |
 //! | A system topic, or the topic of replies | Without a group, it holds nothing, apart from abandoned transactions. |
 //!
-//! Timers, delayed and half messages and popped messages in flight are pending work, which retention copies forward.
+//! Timers, delayed and half messages and popped messages in flight are pending work, which retention copies forward
+//! (`pending.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mqcontainer_auth::possible_group_topic_pairs;
 use mqcontainer_protocol::body::disk::SpaceHolder;
-use mqcontainer_protocol::ids::{QueueId, QueueOffset};
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer_protocol::{lite, topic_name};
 use mqcontainer_store::{ArchivePolicy, Unread, View};
 
+use super::pending::PendingQueue;
 use super::rules::RetentionRules;
 use crate::tables::metadata::groups;
 use crate::tables::offsets::{ConsumerOffsets, TopicGroup};
@@ -79,10 +81,18 @@ impl Readers {
     }
 
     /// Blocks on I/O.
-    pub(crate) fn search(&self, view: &View) -> Unread {
+    pub(crate) fn search(&self, view: &View, pending: &[PendingQueue]) -> Unread {
         let (from, queue) = view.oldest_unread(|topic, queue| Some(self.first_unread(topic, queue)?.offset));
-        let bytes = u64::try_from(view.log_range().1 - from).unwrap_or(0);
-        Unread { from, holder: queue.map(|(topic, queue)| self.holder(&topic, queue, bytes)) }
+        let unread_bytes = u64::try_from(view.log_range().1 - from).unwrap_or(0);
+        let held_from = PhysicalOffset(from.0 - from.0 % view.segment_bytes());
+        let sizes: Vec<_> = pending.iter().map(|queue| (queue.bytes_before(view, held_from), queue.topic)).collect();
+        let pending_bytes = sizes.iter().map(|(bytes, _)| bytes).sum::<u64>();
+        let bytes = unread_bytes + pending_bytes;
+        let holder = match sizes.into_iter().max().filter(|_| pending_bytes > unread_bytes) {
+            Some((_, topic)) => Some(SpaceHolder { topic: topic.to_owned(), bytes, ..SpaceHolder::default() }),
+            None => queue.map(|(topic, queue)| self.holder(&topic, queue, bytes)),
+        };
+        Unread { from, pending_bytes, holder }
     }
 
     /// Returns `None` if the queue holds nothing.

@@ -73,7 +73,13 @@ pub(crate) fn on_consumers_found(
 }
 
 /// Leaves the offsets that the group already has.
-fn start_at_first(offsets: &mut ConsumerOffsets, context: &BrokerContext, topic: &str, group: &str, ids: Range<i32>) {
+pub(crate) fn start_at_first(
+    offsets: &mut ConsumerOffsets,
+    context: &BrokerContext,
+    topic: &str,
+    group: &str,
+    ids: Range<i32>,
+) {
     for queue in ids.map(QueueId) {
         if offsets.get(topic, group, queue).is_none() {
             offsets.commit(context.time.wall, topic, group, queue, context.view.queue_range(topic, queue).min);

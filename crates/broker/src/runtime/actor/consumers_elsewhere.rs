@@ -106,7 +106,7 @@ impl Search {
         TopicRequest { topic }.encode(&mut query.ext);
         let candidates: GroupList = ask_any(&self.broker_client, replicas, &mut self.silent, &query).await?;
         let mut groups = Vec::new();
-        // The list includes broadcasting groups, which would never advance an offset.
+        // The list includes subscribers without an offset, such as the broadcasting groups of a Java broker.
         for group in candidates.group_list {
             let mut query = Command { code: request::QUERY_TOPICS_BY_CONSUMER, ..Command::default() };
             GroupRequest { group: &group }.encode(&mut query.ext);
