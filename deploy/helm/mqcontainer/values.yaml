@@ -45,7 +45,7 @@ config:
   tls: {}
   # For a bucket, set url: s3://bucket/prefix. See docs/deployment/archive-bucket.md.
   archive: {}
-  # Keys for every broker, such as flushDiskType: SYNC_FLUSH or fileReservedTime: 168h.
+  # Keys for every broker, such as fileReservedTime: 168h.
   defaults: {}
 
 # Topics, groups, request modes, users and policies, which each install and upgrade creates or updates.
@@ -65,7 +65,11 @@ brokerRemoval:
   # How long the upgrade waits for each broker. A broker must stay empty for one minute.
   timeout: 2m
 
+# Set trustedNetworks or secretName. With neither, no client could connect, so the install fails.
 security:
+  # Networks that may read, write and administer without credentials, such as [10.244.0.0/16]. Include the pods' network,
+  # in which the chart's Jobs run. With secretName, it has no effect.
+  trustedNetworks: []
   # A Secret with the files that `mqcontainer secure` creates. Setting it turns on access control for all ports.
   secretName: ""
   # With secretName, also require TLS on all ports.

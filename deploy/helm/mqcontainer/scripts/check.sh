@@ -27,10 +27,16 @@ check_cluster_id() {
 }
 
 check_configuration() {
-  local file
+  local file errors
   for file in "${new_pods[@]}"; do
-    # An outage of the bucket must not block an upgrade or a rollback. Images without the archive lack the option.
-    mqcontainer check --config "$file" ${HAS_BUCKET:+--skip-bucket} >/dev/null
+    # An outage of the bucket must not block an upgrade or a rollback.
+    if ! errors=$(mqcontainer check --config "$file" --skip-bucket 2>&1 >/dev/null); then
+      echo "$errors" >&2
+      [[ $errors != *MQCONTAINER_TRUSTED_NETWORKS* ]] ||
+        echo "In this chart, set security.trustedNetworks to the pods' network, or set security.secretName." >&2
+      exit 1
+    fi
+    [ -z "$errors" ] || echo "$errors" >&2
   done
 }
 
@@ -126,11 +132,12 @@ await_safe_rollout() {
   done
 }
 
+check_image "nothing was changed"
 check_name
 check_cluster_id
 check_placement "$installed/placement" "nothing was changed"
-check_configuration
 check_access_control
+check_configuration
 check_definitions
 drain_removed_brokers
 # This comes last, because its result holds only for a moment.

@@ -6,6 +6,15 @@ fail() {
   exit 1
 }
 
+# The chart's files rely on the program's safe defaults, and `--reuse-values` keeps a pinned image that may lack them.
+# $1 says what follows.
+check_image() {
+  local version
+  read -r _ version _ < <(mqcontainer --version)
+  [[ $version != 0.1.[0-5] ]] || fail "the image has mqcontainer $version, whose defaults can lose messages with this" \
+    "chart, so $1. Set image.tag to 0.1.6 or later. To go back to $version, use its own chart or helm rollback."
+}
+
 # Prints the revision of the last install or upgrade, or $1 if Helm's hooks have recorded none.
 last_upgrade() {
   cat /etc/mqcontainer/last-upgrade/revision 2>/dev/null || echo "$1"

@@ -38,6 +38,8 @@ if [ -n "$RECOVERY" ]; then
   exit 0
 fi
 
+check_image "this pod does not start"
+
 opened=$(opened_parts "$(secured_before)")
 if [ -n "$opened" ] && [ -z "$ALLOW_TURNING_OFF" ]; then
   fail "this pod does not start, because it would turn off access control on a store that was secured ($opened)." \

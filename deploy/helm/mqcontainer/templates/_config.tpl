@@ -56,11 +56,7 @@ defaults:
     - {{ . }}:9878
     {{- end }}
   controllerHeartBeatTimeoutMills: 5000
-  # A message is acknowledged only when it is in at least two pods.
-  allAckInSyncStateSet: true
   totalReplicas: 3
-  inSyncReplicas: 2
-  minInSyncReplicas: 2
   {{- end }}
 {{- if $values.security.secretName }}
   authenticationEnabled: true

@@ -34,9 +34,12 @@ securityContext:
 - name: NAMESRV_ADDR
   value: {{ include "mqcontainer.namesrvAddr" . | quote }}
 {{- with include "mqcontainer.clusterId" . }}
-# This is not in the files, because an image before 0.1.5 would refuse the key.
 - name: MQCONTAINER_CLUSTER_ID
   value: {{ . | quote }}
+{{- end }}
+{{- with .Values.security.trustedNetworks }}
+- name: MQCONTAINER_TRUSTED_NETWORKS
+  value: {{ join "," . | quote }}
 {{- end }}
 {{- with .Values.security.secretName }}
 - name: MQCONTAINER_ACCESS_KEY

@@ -108,12 +108,7 @@ spec:
         {{- end }}
       # A pod in recovery never becomes ready, so it gets no clients, and a rollout stops at it.
       readinessProbe:
-        {{- /* `--reuse-values` keeps a pinned image, and those before 0.1.5 have no /servingz. */}}
-        {{- if regexMatch "^v?0[.]1[.][0-4]([^0-9]|$)" (toString .Values.image.tag) }}
-        httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
-        {{- else }}
         httpGet: {path: "/servingz?replicas=ready", port: http, scheme: {{ $scheme }}}
-        {{- end }}
         periodSeconds: 5
         timeoutSeconds: 5
         failureThreshold: 3

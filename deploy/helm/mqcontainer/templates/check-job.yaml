@@ -3,7 +3,6 @@
 {{- $values := .Values.AsMap }}
 {{- $env := dict
   "NAME" (include "mqcontainer.name" .)
-  "HAS_BUCKET" (dig "config" "archive" "url" "" $values | empty | ternary "" "true")
   "ALLOW_TURNING_OFF" (dig "security" "allowTurningOff" false $values | ternary "true" "")
   "DRAIN_IGNORE" (dig "brokerRemoval" "ignore" list $values | join ",")
   "DRAIN_TIMEOUT" (dig "brokerRemoval" "timeout" "2m" $values)

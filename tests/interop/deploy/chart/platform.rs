@@ -258,7 +258,7 @@ fn slow_the_values_of_older_charts_render_the_same_stateful_set() {
             let values = json!({ "topology": topology, "security": { "secretName": "keys" } });
             let upgraded = Release::of_chart(&new, &values);
             assert_eq!(immutable_fields(&upgraded), immutable_fields(&Release::of_chart(&old, &values)));
-            assert_eq!(upgraded.0, Release::with_values(&values).0, "{revision}");
+            assert_eq!(upgraded.0, Release::of_chart(&repository_path(CHART), &values).0, "{revision}");
         }
     }
 }

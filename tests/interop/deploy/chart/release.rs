@@ -3,11 +3,14 @@
 use std::path::Path;
 use std::process::Command;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::CHART;
 use crate::deploy::{items, repository_path, run, text};
 use crate::support::shell::Exited;
+
+/// The network that a rendered release trusts. Without one or a Secret, the check would refuse the release.
+const POD_NETWORK: &str = "10.244.0.0/16";
 
 pub struct Release(pub Vec<Value>);
 
@@ -20,13 +23,16 @@ impl Release {
 
     #[track_caller]
     pub fn on_kubernetes(version: &str, values: &str) -> Release {
-        let arguments = ["template", "mq", "--kube-version", version, "--set", values];
+        let trusted = format!("security.trustedNetworks={POD_NETWORK}");
+        let arguments = ["template", "mq", "--kube-version", version, "--set", &trusted, "--set", values];
         Release::parse(&run(Command::new("helm").args(arguments).arg(repository_path(CHART))))
     }
 
     #[track_caller]
     pub fn with_values(values: &Value) -> Release {
-        Release::of_chart(&repository_path(CHART), values)
+        let mut values = values.clone();
+        values["security"]["trustedNetworks"] = json!([POD_NETWORK]);
+        Release::of_chart(&repository_path(CHART), &values)
     }
 
     #[track_caller]

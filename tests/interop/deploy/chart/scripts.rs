@@ -7,10 +7,12 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
+use super::CHART;
 use super::pod::{FIRST_POD_HOST, Pod};
 use super::release::Release;
-use crate::deploy::run;
+use crate::deploy::{repository_path, run};
 use crate::support::namespaces::run_isolated;
 use crate::support::shell::{Exited, Shell};
 use crate::support::{TestResult, free_port, minio};
@@ -38,6 +40,15 @@ fn exit_of(command: &mut Command) -> Exited {
     Exited::run(command, b"")
 }
 
+/// Returns a directory in which `mqcontainer` is this shell script.
+fn stand_in_program(script: &str) -> TempDir {
+    let bin = tempfile::tempdir().unwrap();
+    let program = bin.path().join("mqcontainer");
+    fs::write(&program, format!("#!/bin/sh\n{script}\n")).unwrap();
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+    bin
+}
+
 fn duration_of(command: &mut Command) -> Duration {
     let started_at = Instant::now();
     run(command);
@@ -55,7 +66,35 @@ fn slow_the_check_passes_while_the_bucket_is_down() {
     let mut check = pod.job(&release, "check");
     check.env("AWS_ACCESS_KEY_ID", minio::ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", minio::SECRET_KEY);
     run(&mut check);
-    exit_of(check.env("HAS_BUCKET", "")).expect(1, "cannot reach");
+    let mut with_bucket =
+        pod.command(&json!({ "env": [] }), &json!(["mqcontainer", "check", "-c", "$(POD_NAME).toml"]));
+    with_bucket.envs(check.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    exit_of(&mut with_bucket).expect(1, "cannot reach");
+}
+
+#[test]
+fn slow_the_check_refuses_a_release_that_no_client_could_use() {
+    if !is_installed("helm", "version") {
+        return;
+    }
+    let check = |values: &Value| {
+        let release = Release::of_chart(&repository_path(CHART), values);
+        exit_of(&mut Pod::new().job(&release, "check"))
+    };
+    check(&json!({})).expect(1, "set security.trustedNetworks");
+    check(&json!({ "security": { "trustedNetworks": ["10.244.0.0/16", "fd00::/8"] } })).ok();
+}
+
+#[test]
+fn slow_the_check_and_the_pods_refuse_an_image_without_the_safe_defaults() {
+    if !is_installed("helm", "version") {
+        return;
+    }
+    let (release, pod) = (Release::render("topology=colocated"), Pod::new());
+    let bin = stand_in_program("echo 'mqcontainer 0.1.5 (revision 3b15a70b, store format 7)'");
+    let path = format!("{}:/usr/bin:/bin", bin.path().display());
+    exit_of(pod.job(&release, "check").env("PATH", &path)).expect(1, "Set image.tag");
+    exit_of(pod.prepare(&release).env("PATH", &path)).expect(1, "this pod does not start");
 }
 
 #[test]
@@ -168,10 +207,7 @@ fn slow_a_stopping_pod_waits_only_while_exactly_one_other_is_ready() {
     pod.mount("config", release.server_files());
     let container = &release.server_pod()["spec"]["containers"][0];
     // No server runs, so a program that records its arguments and fails stands in for a refused maintenance.
-    let bin = tempfile::tempdir().unwrap();
-    let program = bin.path().join("mqcontainer");
-    fs::write(&program, "#!/bin/sh\necho \"$@\" >\"$0.arguments\"\nexit 2\n").unwrap();
-    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+    let bin = stand_in_program("echo \"$@\" >\"$0.arguments\"\nexit 2");
     let stop_second_pod = |state: &str, limit_seconds: u32| {
         let services = ReadyServices::new(state);
         let mut command = pod.command(container, &container["lifecycle"]["preStop"]["exec"]["command"]);
@@ -186,7 +222,7 @@ fn slow_a_stopping_pod_waits_only_while_exactly_one_other_is_ready() {
     for state in ["RNRRN", "NRNNN"] {
         assert!(stop_second_pod(state, 600) < Duration::from_secs(599), "{state}");
     }
-    let arguments = fs::read_to_string(program.with_extension("arguments")).unwrap();
+    let arguments = fs::read_to_string(bin.path().join("mqcontainer.arguments")).unwrap();
     assert!(arguments.starts_with("maintenance on --until-restart --yes"), "{arguments}");
 }
 

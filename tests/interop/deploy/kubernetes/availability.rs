@@ -30,7 +30,12 @@ fn slow_two_pods_stay_ready_and_nothing_is_lost_during_upgrades_and_disruptions(
         readiness.assert_one_pod_was_down_at_a_time();
     };
 
-    survive("upgrade from the last release", &|| drop(cluster.upgrade("").ok()));
+    let container_ids = cluster.container_ids();
+    cluster.upgrade("").expect(1, "set security.trustedNetworks");
+    assert_eq!(cluster.container_ids(), container_ids);
+    // These are the clients' addresses. The pods are not trusted, so they must find each other by name.
+    let only_the_host = "--set 'security.trustedNetworks={10.244.0.1,192.0.2.2}'";
+    survive("upgrade from the last release", &|| drop(cluster.upgrade(only_the_host).ok()));
     let images = cluster.exec(&format!("kubectl get pods {SERVERS} -o jsonpath='{{..containers[0].image}}'")).ok();
     assert_eq!(images, [concat!("mqcontainer:", env!("CARGO_PKG_VERSION")); 3].join(" "));
 

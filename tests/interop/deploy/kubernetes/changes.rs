@@ -1,15 +1,15 @@
 //! Changes that go wrong or that the operator takes back: rollbacks, failed Jobs, and `helm template | kubectl apply`.
 //!
-//! The scenarios share a cluster, but each has its own release, and a failed one does not stop the others. All but
-//! the last use only values that the chart of 0.1.1 knows. `CHART_REVISION` names a git revision whose chart replaces
-//! that of the work tree, and `CHART_SCENARIO` selects the scenarios whose names contain it.
+//! The scenarios share a cluster, but each has its own release, and a failed one does not stop the others.
+//! `CHART_REVISION` names a git revision whose chart replaces that of the work tree, and `CHART_SCENARIO` selects the
+//! scenarios whose names contain it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::cluster::{COLOCATED, Cluster, TIMEOUT};
+use super::cluster::{COLOCATED, Cluster, TIMEOUT, TRUSTED};
 use super::readiness::ReadinessWatch;
 use crate::deploy::host::PROGRAM;
 use crate::grpc::deployment::eventually;
@@ -170,7 +170,7 @@ fn roll_back_to_an_open_revision(cluster: &Cluster) {
 /// Deploys the chart without Helm's releases, with the command of the manual.
 #[track_caller]
 fn apply_with_kubectl(cluster: &Cluster, options: &str) {
-    let render = format!("helm template mq {} {IMAGE} {options}", cluster.chart);
+    let render = format!("helm template mq {} {IMAGE} {TRUSTED} {options}", cluster.chart);
     let prune = "--prune --selector app.kubernetes.io/instance=mq \
                  --prune-allowlist batch/v1/Job --prune-allowlist core/v1/Secret";
     cluster.exec(&format!("set -o pipefail; {render} | kubectl apply -f - {prune}")).ok();

@@ -22,6 +22,8 @@ pub const PROXY_GRPC: &str = "mq-mqcontainer-proxy.default.svc.cluster.local:808
 
 /// The values for three pods on the cluster's only node.
 pub const COLOCATED: &str = "--set topology=colocated,antiAffinity=preferred";
+/// Trusts the pods' network and the host, on which the clients run. `kubernetes.sh` and `host.sh` set these addresses.
+pub const TRUSTED: &str = "--set 'security.trustedNetworks={10.244.0.0/16,192.0.2.2}'";
 /// Selects the servers' pods, without those of the Jobs.
 pub const SERVERS: &str = "--selector app.kubernetes.io/name=mqcontainer";
 /// A generous limit for Helm and kubectl that only detects a hang.
@@ -92,7 +94,7 @@ impl Cluster {
     }
 
     pub fn install(&self, options: &str) -> Exited {
-        self.exec(&format!("helm install mq {} {TIMEOUT} {options}", self.chart))
+        self.exec(&format!("helm install mq {} {TIMEOUT} {TRUSTED} {options}", self.chart))
     }
 
     /// Installs three pods with the chart and the program of the last release, and creates the topic `orders`.

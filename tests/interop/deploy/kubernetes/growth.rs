@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::cluster::{COLOCATED, Cluster, NAMESRV, TIMEOUT};
+use super::cluster::{COLOCATED, Cluster, NAMESRV, TIMEOUT, TRUSTED};
 use super::load::Load;
 use super::readiness::ReadinessWatch;
 use crate::deploy::clients::{ClientSettings, RemotingClient};
@@ -24,7 +24,7 @@ fn slow_the_last_release_grows_to_five_pods_and_six_brokers_without_losing_a_mes
     let mut readiness = ReadinessWatch::start(&cluster);
 
     load.measure("growth", || {
-        cluster.upgrade(GROWTH).ok();
+        cluster.upgrade(&format!("{GROWTH} {TRUSTED}")).ok();
         assert_ready_namesrv_has_all_routes(&cluster, "mq-mqcontainer-4");
         cluster.await_rollout();
         cluster.mqcontainer("status --wait 5m --brokers 18").ok();

@@ -141,7 +141,7 @@ fn enlarge_volume(cluster: &Cluster) {
 fn install_with_access_control(cluster: &Cluster) {
     cluster.store_secret("keys", "mq.example.com");
     // The API server validates the NetworkPolicy, but this cluster's network does not enforce it.
-    let platform = "networkPolicy.enabled=true,commonLabels.team=shop";
+    let platform = "networkPolicy.enabled=true,commonLabels.team=shop,security.trustedNetworks=";
     let values = format!("{COLOCATED} --set security.secretName=keys,dnsCacheSeconds={DNS_CACHE_SECONDS},{platform}");
     run_printed_commands(cluster, &cluster.install(&values).ok());
     cluster.host.write("/shared/definitions.toml", DEFINITIONS);
