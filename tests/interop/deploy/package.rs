@@ -73,6 +73,7 @@ fn slow_the_package_is_installed_upgraded_and_purged_without_touching_data() {
     host.exec(&format!("echo 'fileReservedTime = 999' >>{CONFIG}")).ok();
     assert_starts_new_process(host, "apt-get install /shared/target/dist/mqcontainer_2.0_*.deb");
     assert_eq!(property(host, "UnitFileState"), "enabled");
+    assert_upgrade_spares_a_service_with_a_refused_file(host);
 
     host.exec("apt-get remove --yes mqcontainer").ok();
     assert_eq!(property(host, "ActiveState"), "inactive");
@@ -90,6 +91,17 @@ fn slow_the_package_is_installed_upgraded_and_purged_without_touching_data() {
     assert_eq!(property(host, "ActiveState"), "inactive");
     assert_eq!(data_listing(host), data);
     assert_starts_new_process(host, "systemctl start mqcontainer");
+}
+
+/// The file advertises the host's address, and does not say who may connect.
+fn assert_upgrade_spares_a_service_with_a_refused_file(host: &Host) {
+    let upgrade = "apt-get install --reinstall /shared/target/dist/mqcontainer_2.0_*.deb 2>&1";
+    let pid = property(host, "MainPID");
+    host.exec(&format!("sed -i -e '/^bindAddress/d' -e '/^brokerIP1/s/127.0.0.1/192.0.2.2/' {CONFIG}")).ok();
+    assert!(host.exec(upgrade).ok().contains("MQCONTAINER_TRUSTED_NETWORKS"));
+    assert_eq!(property(host, "MainPID"), pid);
+    host.write("/etc/default/mqcontainer", "MQCONTAINER_TRUSTED_NETWORKS=192.0.2.0/24\n");
+    assert_starts_new_process(host, upgrade);
 }
 
 fn assert_unit_is_valid_and_hardened(host: &Host) {
