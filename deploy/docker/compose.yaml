@@ -2,7 +2,7 @@
 #
 #   docker compose -f deploy/docker/compose.yaml up --build --wait
 #
-# Access control is off, so the ports are published on loopback only.
+# Clients need no credentials, so the ports are published on loopback only.
 name: mqcontainer
 
 services:
@@ -10,6 +10,9 @@ services:
     build:
       context: ../..
       dockerfile: deploy/docker/Dockerfile
+    environment:
+      # Docker's own networks, from which the host's clients also appear to come.
+      MQCONTAINER_TRUSTED_NETWORKS: ${MQCONTAINER_TRUSTED_NETWORKS:-172.16.0.0/12}
     restart: unless-stopped
     # A graceful shutdown waits for the disks for up to 75 seconds.
     stop_grace_period: 90s

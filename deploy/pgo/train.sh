@@ -63,8 +63,8 @@ mappedFileSizeCommitLog = $((64 << 20))
 waitTimeMillsInSendQueue = "1h"
 osPageCacheBusyTimeOutMills = "1h"
 EOF
-  broker_table single 10
-  broker_table replicated 20 'brokerRole = "SYNC_MASTER"' 'flushDiskType = "SYNC_FLUSH"'
+  broker_table single 10 'flushDiskType = "ASYNC_FLUSH"'
+  broker_table replicated 20 'brokerRole = "SYNC_MASTER"'
   broker_table replicated 30 'brokerRole = "SLAVE"' 'brokerId = 1'
   local member peers="n0-127.0.0.1:$((port + 42));n1-127.0.0.1:$((port + 52));n2-127.0.0.1:$((port + 62))"
   for member in 0 1 2; do

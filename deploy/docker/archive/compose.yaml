@@ -2,7 +2,7 @@
 #
 #   docker compose -f deploy/docker/archive/compose.yaml up --build --wait
 #
-# Access control is off and SeaweedFS has a well-known password, so the ports are published on loopback only.
+# Clients need no credentials and SeaweedFS has a well-known password, so the ports are published on loopback only.
 name: mqcontainer-archive
 
 services:
@@ -12,6 +12,8 @@ services:
       dockerfile: deploy/docker/Dockerfile
     command: [mqcontainer, --config, /etc/mqcontainer/container.toml]
     environment:
+      # Docker's own networks, from which the host's clients also appear to come.
+      MQCONTAINER_TRUSTED_NETWORKS: ${MQCONTAINER_TRUSTED_NETWORKS:-172.16.0.0/12}
       AWS_ACCESS_KEY_ID: &user mqcontainer
       AWS_SECRET_ACCESS_KEY: &password ${BUCKET_PASSWORD:-${MINIO_PASSWORD:-example-password}}
     restart: unless-stopped

@@ -2,8 +2,8 @@
 #
 #   docker compose -f deploy/docker/failover/compose.yaml up --build --wait
 #
-# Each container runs a replica of broker-a, a NameServer, a Controller and a Proxy. Access control is off, so the ports
-# are published on loopback only.
+# Each container runs a replica of broker-a, a NameServer, a Controller and a Proxy. Clients need no credentials, so the
+# ports are published on loopback only.
 name: mqcontainer-failover
 
 x-node: &node
@@ -11,6 +11,9 @@ x-node: &node
     context: ../../..
     dockerfile: deploy/docker/Dockerfile
   command: [mqcontainer, --config, /etc/mqcontainer/container.toml]
+  environment:
+    # Docker's own networks, from which the host's clients also appear to come.
+    MQCONTAINER_TRUSTED_NETWORKS: ${MQCONTAINER_TRUSTED_NETWORKS:-172.16.0.0/12}
   restart: unless-stopped
   # A graceful shutdown waits for the disks for up to 75 seconds.
   stop_grace_period: 90s

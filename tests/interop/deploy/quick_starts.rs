@@ -8,6 +8,8 @@ const NAMESRV_STARTED: &str = "The Name Server boot success";
 const BROKER_STARTED: &str = "] boot success";
 const PROXY_STARTED: &str = "rocketmq-proxy startup successfully";
 const NETWORK: &str = "rocketmq";
+/// The only addition to the guides' commands.
+const TRUSTED: &str = "-e MQCONTAINER_TRUSTED_NETWORKS=172.16.0.0/12";
 const CREATE_TOPIC: &str = "docker exec rmqbroker sh mqadmin updatetopic -t TestTopic -c DefaultCluster";
 
 fn start_host_with_network() -> Option<Host> {
@@ -18,7 +20,8 @@ fn start_host_with_network() -> Option<Host> {
 
 /// Starts a container of our image with the `options` of `docker run`.
 fn start(host: &Host, name: &str, options: &str, command: &str) {
-    host.exec(&format!("docker run -d --name {name} --network {NETWORK} {options} mqcontainer {command}")).ok();
+    host.exec(&format!("docker run -d --name {name} --network {NETWORK} {TRUSTED} {options} mqcontainer {command}"))
+        .ok();
 }
 
 #[test]
@@ -107,6 +110,16 @@ fn slow_the_entrypoint_starts_a_role_or_runs_a_command() {
     await_started(host, "by-variable", NAMESRV_STARTED);
     host.await_exec("docker ps --filter name=idle", "(unhealthy)");
     host.exec("docker run mqcontainer sh -c 'exit 7'").expect(7, "");
+}
+
+#[test]
+fn slow_the_image_trusts_no_network_by_itself() {
+    let Some(host) = &start_host_with_network() else { return };
+    host.exec(&format!("docker run -d --name standalone --network {NETWORK} mqcontainer")).ok();
+    await_started(host, "standalone", "");
+    host.await_exec("docker exec standalone mqcontainer send greetings Hello", "");
+    let read = format!("docker run --network {NETWORK} mqcontainer mqcontainer read greetings -n standalone:9876");
+    host.exec(&read).expect(2, "MQCONTAINER_TRUSTED_NETWORKS");
 }
 
 #[test]
