@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::basics::request::RequestId;
 use crate::engine::core::LoadedMetadata;
 use crate::messages::event::Event;
+use crate::tables::metadata::table::Table;
 use crate::testing::messages::{advance_seconds, bodies, broker_with_topic, messages, property, send, update_topic};
 use crate::testing::{TestBroker, command};
 
