@@ -10,8 +10,8 @@
 //! - A group is *disputed* while a topic has several live filters. These filters are *kept* for a heartbeat timeout
 //!   after that. A filter that is only kept holds nothing but pull retries, so that those outlast the restart of their
 //!   only subscriber.
-//! - The master saves the kept filters (`saved_filters.rs`). For a slave they are *awaited*: they are live although their
-//!   consumers have not connected yet. That ends a heartbeat timeout after it has become master or has lost its master.
+//! - The master saves the kept filters (`saved_filters.rs`). For a slave they are *awaited*: they are live although
+//!   their consumers have not connected yet. That ends a heartbeat timeout after it becomes master or loses its master.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
