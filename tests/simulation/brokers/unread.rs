@@ -372,7 +372,8 @@ fn pending_work_may_not_use_the_share_of_a_neighbor() {
         assert!(refusal.unwrap().remark.unwrap().contains("this broker's share"), "{topic}");
         let usage = broker.view().usage();
         let percent_of_share = 100 * usage.log_bytes.unsigned_abs() / usage.share.share_bytes;
-        assert!((90..110).contains(&percent_of_share), "{topic}: {percent_of_share}%");
+        // The estimate omits the padding at the end of each file, which is up to a seventh of these small ones.
+        assert!((90..117).contains(&percent_of_share), "{topic}: {percent_of_share}%");
         assert_held(broker, topic, None);
     }
 }
