@@ -87,3 +87,26 @@ pub fn java(class_path: &str, class: &str, conf: &Path, home: &Path) -> Command 
 
 /// The main class of the Java container.
 pub const JAVA_CONTAINER_CLASS: &str = "org.apache.rocketmq.container.BrokerContainerStartup";
+
+#[cfg(test)]
+mod tests {
+    use mqcontainer_config::{Config, HostEnv};
+
+    use super::*;
+
+    #[test]
+    fn a_broker_accepts_a_load_that_nobody_consumes() {
+        let store = Path::new("/store");
+        let conf = Broker { name: "a", id: 0, port: 7000, namesrv: "127.0.0.1:9876", store, extra_lines: "" }.conf();
+        let host_env = HostEnv {
+            read: Box::new(move |_| Ok(conf.clone().into_bytes())),
+            var: Box::new(|_| None),
+            local_address: [127, 0, 0, 1].into(),
+            current_dir: "/".into(),
+            cores: 2,
+        };
+        let text = container(7100, "127.0.0.1:9876", &["/a.conf".into()], None);
+        let (config, _) = Config::load(Path::new("/c.toml"), text.as_bytes(), &host_env).unwrap();
+        assert!(config.brokers[0].store.retention.clean_forcibly && !config.brokers[0].cleans_only_consumed());
+    }
+}
