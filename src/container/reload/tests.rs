@@ -137,8 +137,14 @@ fn a_change_needs_a_confirmation_only_in_its_risky_direction() {
         ("", "flushDiskType = \"ASYNC_FLUSH\""),
         ("brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 1", ""),
         ("", "allAckInSyncStateSet = false"),
-        ("totalReplicas = 2\ninSyncReplicas = 2", "totalReplicas = 2\ninSyncReplicas = 1"),
-        ("totalReplicas = 2\ninSyncReplicas = 2\nminInSyncReplicas = 2", "totalReplicas = 2\ninSyncReplicas = 2"),
+        (
+            "brokerRole = 'ASYNC_MASTER'\ntotalReplicas = 2\ninSyncReplicas = 2",
+            "brokerRole = 'ASYNC_MASTER'\ntotalReplicas = 2",
+        ),
+        (
+            "brokerRole = 'ASYNC_MASTER'\ntotalReplicas = 2\ninSyncReplicas = 2\nminInSyncReplicas = 2",
+            "brokerRole = 'ASYNC_MASTER'\ntotalReplicas = 2\ninSyncReplicas = 2",
+        ),
         ("", "enableAutoInSyncReplicas = true"),
         ("", "asyncLearner = true"),
         ("brokerPermission = 4", ""),

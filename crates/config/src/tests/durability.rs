@@ -82,7 +82,7 @@ fn a_master_without_a_role_waits_for_the_slave_that_its_file_counts() {
         ("totalReplicas = 1", Role::AsyncMaster, 1),
         ("totalReplicas = 3", Role::SyncMaster, 2),
         ("totalReplicas = 3\nbrokerRole = 'ASYNC_MASTER'", Role::AsyncMaster, 1),
-        (&format!("totalReplicas = 3\n{CONTROLLED}"), Role::AsyncMaster, 1),
+        (&format!("totalReplicas = 3\n{CONTROLLED}"), Role::Slave, 1),
     ] {
         let master = broker(keys);
         assert_eq!((master.role, master.replication.in_sync), (role, in_sync), "{keys}");
