@@ -52,7 +52,8 @@ impl RotatedFile {
     #[must_use]
     pub fn closed_to_others(self) -> RotatedFile {
         let rotated = (1..self.max_files).map(|number| self.rotated_path(number));
-        if let Some(error) = rotated.chain([self.path.clone()]).filter_map(|path| close_file(&path).err()).last() {
+        let errors = Vec::from_iter(rotated.chain([self.path.clone()]).filter_map(|path| close_file(&path).err()));
+        if let Some(error) = errors.last() {
             tracing::warn!(file = %self.path.display(), %error, "other users of this machine can read this log; remove their permissions");
         }
         RotatedFile { is_closed_to_others: true, ..self }

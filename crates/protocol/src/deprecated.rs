@@ -20,7 +20,6 @@ use super::properties::key::DELETED_TOPIC;
 use super::raft::{ChangeRefused, MemberChange, MemberId, Membership};
 use super::record::{RecordFrame, RecordHeader};
 use super::requests::{Port, RequestPolicy};
-use super::sql92::Filter;
 use super::timer::Properties;
 
 pub use super::raft::{ENVELOPES_MAX as LETTERS_MAX, Envelope as Letter, EnvelopeError as LetterError};
@@ -147,15 +146,6 @@ impl<'p> Directives<'p> {
     #[must_use]
     pub fn of(properties: &'p str) -> Directives<'p> {
         Self::parse(properties)
-    }
-}
-
-impl Filter {
-    /// Always returns `None`, because text after a complete expression is a syntax error.
-    #[deprecated(note = "`parse` refuses trailing text")]
-    #[must_use]
-    pub fn ignored_from(&self) -> Option<usize> {
-        None
     }
 }
 
