@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mqcontainer_auth::AddressList;
-use mqcontainer_auth::trust::{KnownPeers, Trust};
+use mqcontainer_auth::trust::{KnownPeers, PortKind, Trust};
 use mqcontainer_config::{Config, access_remedies};
 use mqcontainer_env::{Resolver, TaskKind, Tasks, interface_addresses};
 use parking_lot::Mutex;
@@ -107,6 +107,12 @@ impl PeerDirectory {
             rules.has_broker_users = file.has_broker_users();
         }
         self.refresh().await;
+    }
+
+    /// Returns whether the trusted networks of `file` would take the admin port away from `peer`.
+    pub(super) fn would_lock_out(&self, peer: IpAddr, file: &Config) -> bool {
+        let admin_port = file.security.port_trust(&self.trust, PortKind::Admin);
+        admin_port.would_lock_out(peer, file.trusted_networks.clone().unwrap_or_default())
     }
 
     pub(super) async fn set_trusted_networks(&self, networks: AddressList) {

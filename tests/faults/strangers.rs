@@ -255,6 +255,10 @@ fn a_reload_judges_the_open_connections_again() -> TestResult<()> {
             slave.write_all(&SLAVE_HELLO).await?;
             assert_ne!(timeout(DEADLINE, slave.read_u8()).await??, LINK_REFUSAL);
 
+            cluster.edit("security.trusted_networks = []");
+            host.run("reload --yes").expect(2, "run the command on one of the hosts");
+            assert!(serves(&mut at_broker).await?);
+
             reload(String::new(), "trusted_networks can refuse");
             assert_closes(&mut at_broker).await;
             let _how_it_ended = timeout(DEADLINE, &mut at_proxy.connection).await?;

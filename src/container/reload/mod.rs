@@ -97,6 +97,11 @@ pub(super) enum Refusal {
     Outdated,
     #[error("nothing was changed, because the plan has risks that were not confirmed")]
     Unconfirmed,
+    #[error(
+        "nothing was changed, because the file would refuse {0}, where this command runs; add that address to \
+         trusted_networks, or run the command on one of the hosts"
+    )]
+    LocksOut(IpAddr),
     #[error("the container knows no reload {0}; it may have been restarted")]
     Unknown(i64),
     #[error("the container is embedded or was started by one of Java's commands, so it cannot restart itself")]
@@ -220,8 +225,15 @@ impl Reloader {
 
     /// Returns what a reload would do now.
     pub(super) async fn plan(&self, caller: &Caller) -> Result<Reload, Refusal> {
-        let prepared = self.prepare().await;
-        prepared.map(|prepared| prepared.description).inspect_err(|refusal| self.audit_refusal(caller, refusal))
+        let plan = self.prepare().await.and_then(|prepared| {
+            // Such a caller could neither follow the reload, nor finish it on the other hosts, nor undo it.
+            let locks_out = |components: &Components| components.peers.would_lock_out(caller.source, &prepared.file);
+            match self.components.get().is_some_and(locks_out) {
+                true => Err(Refusal::LocksOut(caller.source.to_canonical())),
+                false => Ok(prepared.description),
+            }
+        });
+        plan.inspect_err(|refusal| self.audit_refusal(caller, refusal))
     }
 
     /// Starts a reload in a task of its own, and returns it with its number.

@@ -17,6 +17,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::sync::{Notify, watch};
 
+use crate::address::AddressList;
+
 pub use rule::{KnownPeers, PortRule};
 
 /// The kinds of ports that the log and the metrics distinguish.
@@ -179,6 +181,12 @@ impl PortTrust {
     /// Returns whether a peer may use the port without credentials.
     pub fn admits(&self, origin: impl Into<Origin>) -> bool {
         self.stranger_among(&self.shared.known.borrow(), origin.into()).is_none()
+    }
+
+    /// Returns whether the port admits `peer`, but would not if `trusted_networks` replaced the current ones.
+    pub fn would_lock_out(&self, peer: IpAddr, trusted_networks: AddressList) -> bool {
+        let known = KnownPeers { trusted_networks, ..self.shared.known.borrow().clone() };
+        self.admits(peer) && !rule::admits(&self.rule, &known, peer)
     }
 
     /// Like [`PortTrust::admits`], but decides only once for each connection and version of the known peers.

@@ -15,7 +15,8 @@ use crate::commands::{Error, Output};
 /// How long `--restart` waits for a host that does not respond, which an interrupted command may have just restarted.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(20);
 
-const DENIAL_HINT: &str = "use credentials that the running hosts accept; a new secret must first be their alternate";
+const DENIAL_HINT: &str = "run the command on one of the hosts, or use credentials that they accept; a new secret must \
+                           first be their alternate";
 
 enum Answer {
     Planned(Box<HostPlan>),
