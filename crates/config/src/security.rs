@@ -62,11 +62,40 @@ pub(super) fn build(
         true => Some(values.networks(TRUSTED_NETWORKS_KEY)),
         false => networks_of_environment(host_env, &mut diagnostics.errors),
     };
+    check_trusted_networks(trusted_networks.as_ref(), &values, host_env, diagnostics);
     Some(SecurityTable { options: Security::from_values(&values), trusted_networks })
 }
 
+fn check_trusted_networks(
+    networks: Option<&AddressList>,
+    values: &Values,
+    host_env: &HostEnv,
+    diagnostics: &mut Diagnostics,
+) {
+    let place = values.is_set(TRUSTED_NETWORKS_KEY).then(|| values.location(TRUSTED_NETWORKS_KEY));
+    if let Some(place) = place.as_ref().filter(|_| variable_text(host_env).is_some()) {
+        const WARNING: &str =
+            "set here, so MQCONTAINER_TRUSTED_NETWORKS has no effect; list all networks in one of them";
+        diagnostics.warnings.push(place, TRUSTED_NETWORKS_KEY, WARNING);
+    }
+    // One mistyped digit must not admit every address.
+    let is_typo = |network: &String| network.ends_with("/0") && !["0.0.0.0/0", "::/0"].contains(&network.as_str());
+    if let Some(network) = networks.into_iter().flat_map(AddressList::to_strings).find(is_typo) {
+        diagnostics.errors.push(Error::BadValue {
+            key: (if place.is_some() { TRUSTED_NETWORKS_KEY } else { TRUSTED_NETWORKS_VARIABLE }).to_owned(),
+            place,
+            value: format!("{network:?}"),
+            expected: "a longer prefix, because /0 admits every address; for that, write 0.0.0.0/0 or ::/0".to_owned(),
+        });
+    }
+}
+
+fn variable_text(host_env: &HostEnv) -> Option<String> {
+    (host_env.var)(TRUSTED_NETWORKS_VARIABLE).filter(|text| !text.trim().is_empty())
+}
+
 fn networks_of_environment(host_env: &HostEnv, errors: &mut Errors) -> Option<AddressList> {
-    let text = (host_env.var)(TRUSTED_NETWORKS_VARIABLE).filter(|text| !text.trim().is_empty())?;
+    let text = variable_text(host_env)?;
     let networks = text.parse().ok();
     if networks.is_none() {
         errors.push(Error::BadValue {

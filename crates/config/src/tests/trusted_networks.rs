@@ -35,6 +35,24 @@ fn the_key_takes_precedence_over_the_variable() {
 }
 
 #[test]
+fn an_overridden_variable_is_reported() {
+    let text = "[namesrv]\n[security]\ntrusted_networks = []";
+    let (_, warnings) =
+        Config::load(Path::new("c.toml"), text.as_bytes(), &fake_host(&[], &[(VARIABLE, "::1")])).unwrap();
+    assert!(format!("{warnings:?}").contains("has no effect"), "{warnings:?}");
+}
+
+#[test]
+fn only_the_zero_address_can_stand_for_all_networks() {
+    let file = |networks: &str| format!("[namesrv]\n[security]\ntrusted_networks = '{networks}'");
+    assert!(load(&file("0.0.0.0/0,::/0"), &fake_host(&[], &[])).is_ok());
+    for (text, variable) in [(file("10.1.0.0/0"), ""), ("[namesrv]".to_owned(), "fd00::/0")] {
+        let error = load(&text, &fake_host(&[], &[(VARIABLE, variable)])).unwrap_err().to_string();
+        assert!(error.contains("admits every address"), "{error}");
+    }
+}
+
+#[test]
 fn every_server_in_a_file_is_named() {
     let named = |text: &str| Vec::from_iter(config(text).named_servers()).join(" ");
     let ordinary = "[container]\nnamesrvAddr = 'ns:1'\n[proxy]\nnamesrvAddr = 'proxy-ns:2'\n\
