@@ -40,14 +40,6 @@ impl Broker {
     }
 }
 
-impl Config {
-    /// Returns whether only `trusted_proxies` may report a client's address, which is now always so.
-    #[deprecated(note = "always true")]
-    pub fn restricts_proxy_headers(&self) -> bool {
-        true
-    }
-}
-
 impl ContainerPorts {
     /// Former name of [`Self::are_enabled`].
     #[deprecated(note = "renamed to `are_enabled`")]
