@@ -16,8 +16,9 @@ use super::{TlsClientOptions, TlsError, TlsFiles, pem};
 use crate::{Disk, Stream, SystemDisk};
 
 /// What to do about a server that the system's root certificates do not vouch for.
-const UNTRUSTED_ADVICE: &str = "; name its issuer with --tls-ca (in a configuration, tls.client.trustCertPath), or \
-                                accept any server with --tls-accept-any-server (tls.client.authServer = false)";
+const UNTRUSTED_ADVICE: &str = "; name its issuer with --tls-ca, or accept any server with --tls-accept-any-server. A \
+                                configuration takes tls.client.trustCertPath or tls.client.authServer=false instead, \
+                                and mqadmin takes those in JAVA_OPT, each after -D";
 
 /// Encrypts outgoing connections. Cloning is cheap; clones share the certificates.
 #[derive(Clone)]
