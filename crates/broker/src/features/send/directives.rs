@@ -32,6 +32,12 @@ pub(crate) fn checked_directives<'p>(
         value::check(name, text).map_err(|error| illegal(error.to_string()))?;
     }
     if is_new {
+        // `properties::iter` skips a pair without a value, so the message would be delivered at once.
+        let pairs = client_properties.split(char::from(properties::PAIR_SEPARATOR));
+        let without_value = pairs.filter_map(|pair| pair.strip_suffix(char::from(properties::NAME_VALUE_SEPARATOR)));
+        for name in without_value.filter(|name| is_delay(*name)) {
+            value::check(name, "").map_err(|error| illegal(error.to_string()))?;
+        }
         check_header(header, &directives)?;
     }
     // Clients raise the level of a retry with each attempt, and rely on the broker to stop at the last one.
@@ -60,4 +66,21 @@ pub(crate) fn check_header(header: &SendRequest<'_>, directives: &Directives<'_>
         _ => return Ok(()),
     };
     Err(Error::MessageIllegal { reason })
+}
+
+#[cfg(test)]
+mod tests {
+    use mqcontainer_protocol::codes::response;
+
+    use crate::testing::messages::broker_with_topic;
+
+    #[test]
+    fn an_empty_delay_is_refused() {
+        let mut broker = broker_with_topic("");
+        let mut send_empty = |name: &str| broker.produce("t", 0, "body", &format!("{name}\u{1}\u{2}")).code;
+        for name in ["DELAY", "TIMER_DELAY_SEC", "TIMER_DELAY_MS", "TIMER_DELIVER_MS"] {
+            assert_eq!(send_empty(name), response::MESSAGE_ILLEGAL, "{name}");
+        }
+        assert_eq!(send_empty("colour"), response::SUCCESS);
+    }
 }
