@@ -53,6 +53,8 @@ impl PullFilters {
 pub(crate) struct SortedRead {
     pub(crate) pull: Box<Pull>,
     pub(crate) filters: PullFilters,
+    /// The filters of members that have left, but may be restarting.
+    pub(crate) departed: Option<ReadFilters>,
 }
 
 #[derive(Debug)]
@@ -68,9 +70,17 @@ pub(crate) struct SortedBatch {
     pub(crate) own: Vec<Message>,
     /// The messages of other members.
     pub(crate) foreign: Vec<Message>,
+    /// The messages that only departed members subscribe to.
+    pub(crate) departed: Vec<Message>,
 }
 
 impl SortedBatch {
+    /// Treats the messages of departed members like those of connected ones.
+    pub(crate) fn include_departed(&mut self) {
+        self.foreign.append(&mut self.departed);
+        self.foreign.sort_by_key(|message| message.offset);
+    }
+
     /// Ends the batch before the first message of another member.
     pub(crate) fn stop_before_foreign(&mut self) {
         if let Some(end) = self.foreign.first().map(|message| message.offset) {
@@ -106,9 +116,11 @@ impl SortedPull {
 
 impl SortedRead {
     fn sort(&self, view: &View, read_mode: ReadMode) -> Result<SortedBatch, ReadError> {
-        let SortedRead { pull, filters } = self;
+        let SortedRead { pull, filters, departed } = self;
         let may_match = |tags_code: i64| match filters {
-            PullFilters::Topic(filters) => filters.may_match(tags_code),
+            PullFilters::Topic(filters) => {
+                filters.may_match(tags_code) || departed.as_ref().is_some_and(|it| it.may_match(tags_code))
+            }
             PullFilters::Retries(_) => true,
         };
         let request = ReadRequest {
@@ -121,6 +133,7 @@ impl SortedRead {
         };
         let mut read = view.read(&request, read_mode)?;
         let (mut own, mut foreign, mut budget) = (Vec::new(), Vec::new(), FilterBudget::new(read_mode));
+        let mut of_departed = Vec::new();
         for record in std::mem::take(&mut read.messages) {
             let Ok(parsed) = RecordView::parse(&record, BodyCrc::Trust) else { continue };
             let offset = lmq::offset_in(&parsed, &pull.topic).min(read.next).max(pull.from);
@@ -135,10 +148,16 @@ impl SortedRead {
             match filters.claim(&parsed, &mut budget)? {
                 Claim::Own => own.push(Message { offset, record }),
                 Claim::Other => foreign.push(Message { offset, record }),
-                Claim::Nobody => {}
+                Claim::Nobody => {
+                    if let Some(departed) = departed
+                        && departed.claim(&parsed, &mut budget)? == Claim::Other
+                    {
+                        of_departed.push(Message { offset, record });
+                    }
+                }
             }
         }
-        Ok(SortedBatch { read, own, foreign })
+        Ok(SortedBatch { read, own, foreign, departed: of_departed })
     }
 }
 

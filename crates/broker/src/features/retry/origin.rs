@@ -7,7 +7,7 @@ use mqcontainer_protocol::pop::Source;
 use mqcontainer_protocol::properties::{self, key};
 use mqcontainer_protocol::topic_name;
 
-use crate::tables::filter::retry::DIVERTED;
+use crate::tables::filter::retry::{DIVERTED, REQUEUED};
 
 /// Records in `properties` where a message that `group` sends back came from. `stored_in` is the topic of its record.
 ///
@@ -33,6 +33,7 @@ pub(crate) fn set_origin(properties: &mut String, stored_in: &str, group: &str) 
     let origin = earlier_origin.filter(|_| holds_copies).unwrap_or(received_from).to_owned();
     let other_groups_topic = (received_from != origin).then(|| received_from.to_owned());
     properties::remove(properties, DIVERTED);
+    properties::remove(properties, REQUEUED);
     properties::set(properties, key::RETRY_TOPIC, &origin);
     match other_groups_topic {
         Some(topic) => properties::set(properties, key::DLQ_ORIGIN_TOPIC, &topic),

@@ -6,11 +6,11 @@
 //! | The queue | A foreign message |
 //! |---|---|
 //! | Of concurrent push consumers | Is *diverted*: copied to `%RETRY%group`. The response waits until the copy is durable. |
+//! | Of their retry topic | Is *requeued*: copied to the end of that topic after a delay, which grows with each round |
 //! | Of ordered consumers, or of consumers that read no retries | Stops the pull, until a subscriber owns the queue |
-//! | Of the retry topic, or on a broker that cannot store a copy | Does the same |
+//! | On a broker that cannot store a copy | Does the same |
 //!
-//! A message is therefore copied only once. A copy is skipped once no filter of the group selects it, as after a
-//! rollout that has removed its tag.
+//! A copy is skipped once no filter of the group selects it, as after a rollout that has removed its tag.
 
 use std::sync::Arc;
 
@@ -33,29 +33,43 @@ use crate::features::pull::long_poll::{Pull, Sharing};
 use crate::features::pull::sorted_read::{Diversion, PullFilters, SortedBatch, SortedPull, SortedRead};
 use crate::features::responses::{GatedResponse, ResponseGate};
 use crate::features::retry::origin::set_origin;
+use crate::features::scheduled::delay::levels::queue_of;
 use crate::features::send::property_limit;
 use crate::messages::action::{Action, AfterAppend};
 use crate::tables::filter::groups::RECHECK_MILLIS;
-use crate::tables::filter::retry::DIVERTED;
+use crate::tables::filter::retry::{DIVERTED, REQUEUED};
+use crate::tables::filter::selector::ReadFilters;
 
 /// How long a new master may not know that a group is ordered. Clients renew their queue locks every 20 s, and stop
 /// consuming after 30 s without one.
 const LOCKS_UNKNOWN_MILLIS: i64 = 30_000;
 
+/// The delay level of a message's first requeue, which is 5 s by default.
+const FIRST_REQUEUE_LEVEL: usize = 2;
+
+/// The level rises slowly enough for a short delay during a rollout, while members that disagree for good cause few
+/// copies.
+const REQUEUES_PER_LEVEL: usize = 4;
+
 /// Returns the action that reads a pull. The group's filters may have changed while the pull was held.
 pub(super) fn read_action(consumer_state: &mut ConsumerState, context: &BrokerContext, mut pull: Box<Pull>) -> Action {
     let groups = &consumer_state.group_filters;
-    let filters = match &pull.sharing {
-        Sharing::Filter(own) => groups.for_read(&pull.group, &pull.topic, own, Some(pull.connection)),
+    let (filters, departed) = match &pull.sharing {
+        Sharing::Filter(own) => {
+            let live = groups.for_read(&pull.group, &pull.topic, own, Some(pull.connection));
+            let departed = groups.departed(&pull.group, &pull.topic, own);
+            let only_own = || ReadFilters { own: Some(Arc::clone(own)), others: Vec::new() };
+            (live.or_else(|| departed.is_some().then(only_own)), departed)
+        }
         Sharing::Retries if groups.is_disputed(&pull.group) => return read_retries(consumer_state, pull),
         Sharing::UnknownFilter if groups.is_disputed(&pull.group) => {
             consumer_state.refund_credit(&mut pull);
             return Action::Reply { to: pull.request_id, response: not_found_response(context, &pull) };
         }
-        Sharing::Retries | Sharing::UnknownFilter | Sharing::None => None,
+        Sharing::Retries | Sharing::UnknownFilter | Sharing::None => (None, None),
     };
     match filters {
-        Some(filters) => Action::Scan(Arc::new(SortedRead { pull, filters: PullFilters::Topic(filters) })),
+        Some(filters) => Action::Scan(Arc::new(SortedRead { pull, filters: PullFilters::Topic(filters), departed })),
         None => Action::Pull { pull },
     }
 }
@@ -63,7 +77,7 @@ pub(super) fn read_action(consumer_state: &mut ConsumerState, context: &BrokerCo
 /// Returns the action that reads the group's retry topic with the filters of the original topics.
 pub(crate) fn read_retries(consumer_state: &ConsumerState, pull: Box<Pull>) -> Action {
     let filters = PullFilters::Retries(consumer_state.group_filters.for_retries(&pull.group, pull.connection));
-    Action::Scan(Arc::new(SortedRead { pull, filters }))
+    Action::Scan(Arc::new(SortedRead { pull, filters, departed: None }))
 }
 
 /// A pull that continues like any other, with the consumer's own messages in `batch`.
@@ -85,7 +99,7 @@ impl PullHandler<'_> {
     /// Diverts the foreign messages of a read or stops at them. Returns `None` if the pull waits or has failed.
     pub(crate) fn on_sorted(&mut self, sorted: SortedPull, actions: &mut Vec<Action>) -> Option<SettledPull> {
         let SortedPull { mut pull, batch } = sorted;
-        let batch = match batch {
+        let mut batch = match batch {
             Ok(batch) => batch,
             Err(reason) => {
                 self.consumer_state.refund_credit(&mut pull);
@@ -93,8 +107,12 @@ impl PullHandler<'_> {
                 return None;
             }
         };
-        if !batch.foreign.is_empty()
-            && let Some(retry_topic) = self.diversion_topic(&pull)
+        let has_only_own = batch.foreign.is_empty() && batch.departed.is_empty();
+        let retry_topic = if has_only_own { None } else { self.diversion_topic(&pull) };
+        if retry_topic.is_some() {
+            batch.include_departed();
+        }
+        if let Some(retry_topic) = retry_topic
             && let Some(durability) = self.attainable_durability()
             && let Some(messages) =
                 batch.foreign.iter().map(|it| copy_for(&pull, &it.record, &retry_topic, self.context)).collect()
@@ -137,8 +155,10 @@ impl PullHandler<'_> {
             member.consume_type != ConsumeType::ConsumePop && member.subscriptions.by_topic.contains_key(&**retry_topic)
         });
         // The copy of such a message could not name the topic to which the group subscribes.
-        let holds_copies =
-            topic_name::is_retry(&pull.topic) || topic_name::is_dlq(&pull.topic) || topic_name::is_lmq(&pull.topic);
+        let holds_copies = pull.sharing != Sharing::Retries
+            && (topic_name::is_retry(&pull.topic)
+                || topic_name::is_dlq(&pull.topic)
+                || topic_name::is_lmq(&pull.topic));
         let can_store = !context.is_slave()
             && self.ha.may_deliver_delayed(context)
             && perm::is_writable(i32::from(context.config.requests.permission))
@@ -182,6 +202,9 @@ impl PullHandler<'_> {
 /// Builds the copy of a foreign message, with the same number of attempts. Returns `None` if its properties leave no
 /// room for the original topic.
 fn copy_for(pull: &Pull, record: &Bytes, retry_topic: &Arc<str>, context: &BrokerContext) -> Option<NewMessage> {
+    if pull.sharing == Sharing::Retries {
+        return requeued_copy(pull, record, context);
+    }
     let (copy, mut text) = build_copy(record, context)?;
     set_origin(&mut text, &pull.topic, &pull.group);
     properties::remove(&mut text, key::ORIGIN_GROUP);
@@ -190,4 +213,20 @@ fn copy_for(pull: &Pull, record: &Bytes, retry_topic: &Arc<str>, context: &Broke
     let mut copy = NewMessage { topic: Arc::clone(retry_topic), queue: QueueId(0), properties: text.into(), ..copy };
     let fits = property_limit::shrink_to_limit(&mut copy);
     (fits && properties::get_stored(&copy.properties, key::RETRY_TOPIC) == Some(&*pull.topic)).then_some(copy)
+}
+
+/// Builds the delayed copy of a foreign message in the retry topic. Returns `None` if its properties leave no room for
+/// the delay, without which it would circle as fast as the consumer pulls.
+fn requeued_copy(pull: &Pull, record: &Bytes, context: &BrokerContext) -> Option<NewMessage> {
+    let (copy, mut text) = build_copy(record, context)?;
+    let rounds: usize = properties::get(&text, REQUEUED).and_then(|rounds| rounds.parse().ok()).unwrap_or(0);
+    let level = (FIRST_REQUEUE_LEVEL + rounds / REQUEUES_PER_LEVEL).min(context.config.delay_levels.0.len());
+    properties::set(&mut text, REQUEUED, &rounds.saturating_add(1).to_string());
+    properties::set(&mut text, key::DELAY_TIME_LEVEL, &level.to_string());
+    properties::set(&mut text, key::REAL_TOPIC, &pull.topic);
+    properties::set(&mut text, key::REAL_QUEUE_ID, &pull.queue.to_string());
+    let fits = text.len() <= properties::LENGTH_MAX;
+    let copy =
+        NewMessage { topic: topic_name::SCHEDULE.into(), queue: queue_of(level), properties: text.into(), ..copy };
+    (fits && level > 0).then_some(copy)
 }

@@ -8,8 +8,8 @@
 //! - Java's Proxy pops for all its consumers over one connection, and sends no heartbeats. A filter that another one
 //!   *displaces* on such a connection therefore stays live for a heartbeat timeout after its last pop.
 //! - A group is *disputed* while a topic has several live filters. These filters are *kept* for a heartbeat timeout
-//!   after that. A filter that is only kept holds nothing but pull retries, so that those outlast the restart of their
-//!   only subscriber.
+//!   after that. A filter that is only kept has *departed*. Its messages are still diverted and its pull retries
+//!   are not skipped, so that they outlast the restart of their only subscriber. It stops no pop or ordered pull.
 //! - The master saves the kept filters (`saved_filters.rs`). For a slave they are *awaited*: they are live although
 //!   their consumers have not connected yet. That ends a heartbeat timeout after it becomes master or loses its master.
 
@@ -283,6 +283,15 @@ impl GroupFilters {
         };
         let others = other_filters(self.groups.get(group)?, topic, Some(own), has_other_consumer);
         (!others.is_empty()).then(|| ReadFilters { own: Some(Arc::clone(own)), others })
+    }
+
+    /// Returns the filters other than `own` that are kept but no longer live, if there are any.
+    pub(crate) fn departed(&self, group: &str, topic: &str, own: &Arc<Selector>) -> Option<ReadFilters> {
+        if !self.is_disputed(group) {
+            return None;
+        }
+        let others = other_filters(self.groups.get(group)?, topic, Some(own), |it| !it.is_live());
+        (!others.is_empty()).then_some(ReadFilters { own: None, others })
     }
 
     /// Returns the filters for a pull of the group's retry topic, by original topic. They include the kept ones.

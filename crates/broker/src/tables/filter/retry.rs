@@ -32,6 +32,9 @@ const ANY: &str = "*";
 /// of its queue does not subscribe to it (`handlers/pull/diversion.rs`).
 pub(crate) const DIVERTED: &str = "DIVERTED";
 
+/// The property that counts how often a record has been put back into its retry topic for another member.
+pub(crate) const REQUEUED: &str = "REQUEUED";
+
 pub(crate) fn is_diverted(record: &RecordView<'_>) -> bool {
     record.property(DIVERTED).is_some()
 }

@@ -148,23 +148,55 @@ fn a_pull_moves_on_only_once_its_copies_are_durable() {
 }
 
 #[test]
-fn a_diverted_message_waits_quietly_at_an_old_owner_of_the_retry_queue() {
+fn a_copy_for_another_member_does_not_hold_up_the_retry_queue() {
+    let (old, new) = (Member { filter: "a || b", ..OLD }, Member { filter: "b || c", ..NEW });
+    let mut broker = start(&[old, new], "c b a");
+    assert_eq!(old.pull(&mut broker, "t", 0), "b a>3");
+    assert_eq!(new.pull(&mut broker, "t", 2), ">3");
+    assert_eq!(old.pull(&mut broker, RETRIES, 0), "a>2");
+    advance_seconds(&mut broker, 7);
+    assert_eq!(new.pull(&mut broker, RETRIES, 2), "c>3");
+    assert!(messages(&broker, RETRIES).iter().all(|copy| copy.reconsume_times == 0));
+}
+
+#[test]
+fn a_requeued_message_returns_after_a_growing_delay() {
     let mut broker = start(&[OLD, NEW], "refunded");
     assert_eq!(OLD.pull(&mut broker, "t", 0), ">1");
-    let id = OLD.start_pull(&mut broker, RETRIES, 0, "2");
-    send_tags(&mut broker, "refunded");
-    assert_eq!(OLD.pull(&mut broker, "t", 1), ">2");
-    assert_eq!(pulled(&mut broker, id), None, "another copy does not wake the pull");
-    broker.advance_millis(1_000);
-    assert_eq!(pulled(&mut broker, id).unwrap(), ">0");
-    // The copies outlast a restart of their only subscriber, and the end of the rollout.
-    NEW.leave(&mut broker);
-    OLD.stay(&mut broker, 60);
-    assert_eq!(OLD.pull(&mut broker, RETRIES, 0), ">0");
+    for (from, delay_seconds) in (0_i64..).zip([5_i64, 5, 5, 5, 10]) {
+        let next = format!(">{}", from + 1);
+        assert_eq!(OLD.pull(&mut broker, RETRIES, from), next);
+        advance_seconds(&mut broker, delay_seconds - 1);
+        assert_eq!(NEW.pull(&mut broker, RETRIES, from + 1), next);
+        advance_seconds(&mut broker, 3);
+    }
+    // The copy outlasts the end of the rollout.
     OLD.leave(&mut broker);
     NEW.stay(&mut broker, 140);
     assert!(!has_saved_filters(&broker));
-    assert_eq!(NEW.pull(&mut broker, RETRIES, 0), "refunded refunded>2");
+    assert_eq!(NEW.pull(&mut broker, RETRIES, 5), "refunded>6");
+}
+
+#[test]
+fn a_member_that_restarts_during_a_rollout_misses_nothing() {
+    for [old, new] in ROLLOUTS {
+        let mut broker = start(&[old, new], "");
+        new.leave(&mut broker);
+        old.stay(&mut broker, 60);
+        send_tags(&mut broker, "refunded other paid");
+        assert_eq!(old.pull(&mut broker, "t", 0), "paid>3");
+        assert_eq!(old.pull(&mut broker, RETRIES, 0), ">1");
+        advance_seconds(&mut broker, 7);
+        let restarted = Member { id: 4, ..new };
+        restarted.join(&mut broker);
+        assert_eq!(restarted.pull(&mut broker, RETRIES, 1), "refunded>2");
+
+        restarted.leave(&mut broker);
+        old.stay(&mut broker, 140);
+        send_tags(&mut broker, "refunded paid");
+        assert_eq!(old.pull(&mut broker, "t", 3), "paid>5");
+        assert_eq!(messages(&broker, RETRIES).len(), 2, "the departed filter has expired");
+    }
 }
 
 #[test]
@@ -187,10 +219,10 @@ fn the_retry_of_a_new_member_waits_for_a_subscriber_but_is_never_skipped() {
     assert_eq!(broker.call(request::CONSUMER_SEND_MSG_BACK, &fields, "").code, 0);
     advance_seconds(&mut broker, 2);
     assert_eq!(bodies(&broker, RETRIES), "refundedrefunded");
-    assert_eq!(OLD.pull(&mut broker, RETRIES, 1), ">1");
+    assert_eq!(OLD.pull(&mut broker, RETRIES, 1), ">2");
     NEW.leave(&mut broker);
     OLD.stay(&mut broker, 140);
-    assert_eq!(OLD.pull(&mut broker, RETRIES, 1), "refunded>2");
+    assert_eq!(OLD.pull(&mut broker, RETRIES, 2), "refunded>3");
 }
 
 #[test]
@@ -300,7 +332,7 @@ fn a_restarted_master_awaits_the_members_that_have_not_returned() {
         assert_eq!(old.pull(&mut broker, "t", 0), ">0", "an ordered consumer may have yet to renew its lock");
         old.stay(&mut broker, 30);
         assert_eq!(old.pull(&mut broker, "t", 0), "paid>2");
-        assert_eq!(old.pull(&mut broker, RETRIES, 0), ">0");
+        assert_eq!(old.pull(&mut broker, RETRIES, 0), ">1");
         old.stay(&mut broker, 110);
         assert_eq!(old.pop(&mut broker, &[]), "paid");
         assert!(!has_saved_filters(&broker));
