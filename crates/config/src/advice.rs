@@ -165,6 +165,12 @@ impl Advice {
         quote(&self.arguments(&invocation, host))
     }
 
+    /// Adds this process's options to the command wherever a server has advised it in `text`.
+    #[must_use]
+    pub fn complete_in(&self, text: &str) -> String {
+        text.replace(&quote(&self.arguments(&Invocation::default(), None)), &self.to_string())
+    }
+
     /// Returns the words after the program's name.
     #[must_use]
     pub fn arguments(&self, invocation: &Invocation, host: Option<&str>) -> Vec<String> {

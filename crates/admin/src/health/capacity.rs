@@ -152,7 +152,7 @@ pub fn describe_capacity(
     Some(if disk.is_some_and(|disk| disk.rejects_sends()) {
         Finding::problem(subject, description?)
     } else if let Some(reason) = send_refusal {
-        Finding::problem(subject, format!("{replica} accepts no messages, because {reason}"))
+        Finding::problem(subject, format!("{replica} acknowledges no messages, because {reason}"))
     } else {
         Finding { is_disk_warning: true, ..Finding::warning(subject, description?) }
     })

@@ -8,6 +8,7 @@ use mqcontainer_protocol::body::controller::ReplicasInfo;
 use mqcontainer_protocol::headers::operations::runtime_key;
 
 use super::hosts::Listing;
+use super::waits::describe_wait;
 use super::{BrokerHealth, BrokerReport, Finding, Health, Subject, broker_health, rules};
 use crate::client::concurrently;
 use crate::{AdminClient, Broker, Error};
@@ -93,7 +94,7 @@ impl Health {
             self.waiting_brokers
                 .push(BrokerHealth { is_registered: false, ..broker_health(report, &[], &self.listings, None) });
             let waits_for = runtime.as_ref().ok().and_then(|runtime| runtime.0.get(runtime_key::WAITS_FOR));
-            self.add_findings(waits_for.map(|reason| Finding::problem(broker, format!("{report} {reason}"))));
+            self.add_findings(waits_for.map(|reason| Finding::problem(broker, describe_wait(report, reason))));
         }
     }
 

@@ -11,6 +11,7 @@ use mqcontainer_protocol::ids::Millis;
 
 use super::archive::check_archive;
 use super::clock::check_held_expiry;
+use super::waits::describe_wait;
 use super::{BrokerReport, ControllersReport, Finding, Subject, capacity, cluster_files};
 use crate::brokers::host_of;
 use crate::membership::Membership;
@@ -106,7 +107,7 @@ pub(super) fn check_broker(report: &BrokerReport) -> Vec<Finding> {
     findings.extend(report.check_capacity().filter(|finding| !finding.is_disk_warning));
     if let Ok(runtime) = &report.runtime {
         let waits_for = runtime.0.get(runtime_key::WAITS_FOR);
-        findings.extend(waits_for.map(|reason| Finding::problem(broker, format!("{report} {reason}"))));
+        findings.extend(waits_for.map(|reason| Finding::problem(broker, describe_wait(report, reason))));
         findings.extend(check_held_expiry(report, runtime));
         let host = report.cluster_host.as_ref().map(|host| host.name.as_str());
         findings.extend(check_archive(broker, report, host, runtime));

@@ -80,7 +80,7 @@ fn a_disk_that_neighbors_have_filled_is_a_warning_while_the_broker_accepts_sends
     };
     assert!(health("").problems.is_empty());
     assert_eq!(health("").warnings, ["the disk of a (host:0) is 92% full, although this broker is within its share"]);
-    assert_eq!(health("its disk is full").problems, ["a (host:0) accepts no messages, because its disk is full"]);
+    assert_eq!(health("its disk is full").problems, ["a (host:0) acknowledges no messages, because its disk is full"]);
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn each_fault_is_reported_as_exactly_one_problem() {
         (vec![master_report(&[true], &dledger), report(2, "0.5")], "only 2 of the 3 replicas of a are registered"),
         (
             vec![reporting(runtime_key::SEND_REFUSAL, "its store has failed", report(0, "0"))],
-            "a (host:0) accepts no messages, because its store has failed",
+            "a (host:0) acknowledges no messages, because its store has failed",
         ),
         (
             vec![reporting(runtime_key::SLAVES_EXPECTED, "2", master_report(&[], &[("enableControllerMode", "true")]))],

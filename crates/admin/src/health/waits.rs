@@ -7,6 +7,13 @@ use mqcontainer_protocol::headers::operations::runtime_key;
 use super::archive::count;
 use super::{BrokerReport, Finding, Subject};
 
+/// Describes a wait in the replica's own words, whose advice lacks the options of this command.
+pub(super) fn describe_wait(report: &BrokerReport, reason: &str) -> String {
+    let broker = &report.broker;
+    let reason = Advice::resync(&broker.name, &broker.address).complete_in(reason);
+    format!("{report} {}", Advice::keep_log(&broker.name).complete_in(&reason))
+}
+
 /// Checks one replica, registered or not. Java brokers and older releases report no waits.
 pub(super) fn check_waits(report: &BrokerReport) -> Vec<Finding> {
     let broker = &report.broker;
@@ -31,7 +38,10 @@ pub(super) fn check_waits(report: &BrokerReport) -> Vec<Finding> {
         let description =
             format!("{report} waits for producer group {group:?} to answer the check-backs of {transactions}");
         let give_up = Advice::give_up_transactions(&broker.name, group);
-        let next_step = format!("Start a producer of that group. To abandon them, run {give_up}.");
+        let next_step = format!(
+            "Start a producer of that group; a Java one connects only once it has sent a message to this broker. To \
+             abandon them, run {give_up}."
+        );
         Finding { next_step: Some(next_step), ..Finding::warning(subject(), description) }
     });
     for_replicas.into_iter().chain(for_producers).collect()

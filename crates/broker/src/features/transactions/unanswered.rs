@@ -38,7 +38,7 @@ impl Transactions {
         if self.table.begin_wait(stored.offset, group) {
             tracing::warn!(broker = %context.label,
                 "open transactions wait for producer group {group:?}, because no producer of it answers their \
-                 check-backs. Start one, or give them up with {}",
+                 check-backs. Start one and let it send a message to this broker, or give them up with {}",
                 Advice::give_up_transactions(&context.identity.name, group));
         }
         is_recent
