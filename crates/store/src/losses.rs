@@ -1,5 +1,6 @@
 //! The messages that the store has given up although they were intact: by quarantine, and by forced cleaning. The file
-//! `losses` keeps the counts until an operator clears them, and with them the record of the last restore.
+//! `losses` keeps the counts until an operator clears them, and with them the records of the last restore and of
+//! the last deletion, which tells the files that retention has deleted from lost ones.
 //!
 //! A loss is saved before the data is removed, so a crash can count it twice but does not hide it. In a running store, a
 //! failed save holds nothing up, because only the removal may free the space for it. Every disk usage check retries it.
@@ -9,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use mqcontainer_env::Disk;
 use mqcontainer_protocol::body::findings::RestoreRecord;
+use mqcontainer_protocol::ids::PhysicalOffset;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +34,19 @@ pub(super) struct LossCounts {
     pub(super) lost_tables: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) restore: Option<RestoreRecord>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) deletion: Option<Deletion>,
+}
+
+/// The last deletion of commit log files by retention. It also settles any earlier loss, since it would have included
+/// those files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Deletion {
+    /// The end of the last deleted file.
+    pub(super) end: PhysicalOffset,
+    /// Whether the files may have held messages that were neither consumed nor expired.
+    pub(super) may_include_unread: bool,
 }
 
 /// The counts and their file.
@@ -66,7 +81,8 @@ impl Losses {
     /// Resets the counts, and returns what they were.
     pub(super) fn clear(&self) -> LossCounts {
         let mut counts = self.current.lock();
-        let cleared = LossCounts { lost_tables: counts.lost_tables.clone(), ..LossCounts::default() };
+        let cleared =
+            LossCounts { lost_tables: counts.lost_tables.clone(), deletion: counts.deletion, ..LossCounts::default() };
         std::mem::replace(&mut *counts, cleared)
     }
 
@@ -80,6 +96,22 @@ impl Losses {
 
     pub(super) fn set_restore(&self, restore: Option<RestoreRecord>) {
         self.current.lock().restore = restore;
+    }
+
+    /// Returns the deletion that accounts for all files before `log_start`.
+    pub(super) fn deletion_before(&self, log_start: PhysicalOffset) -> Option<Deletion> {
+        self.current.lock().deletion.filter(|deletion| log_start <= deletion.end)
+    }
+
+    pub(super) fn set_deletion(&self, deletion: Deletion) {
+        self.current.lock().deletion = Some(deletion);
+    }
+
+    /// Takes back the deletion of files that the log has, as after a crash, a restore or a resync.
+    pub(super) fn limit_deletion_to(&self, log_start: PhysicalOffset) {
+        if let Some(deletion) = &mut self.current.lock().deletion {
+            deletion.end = deletion.end.min(log_start);
+        }
     }
 
     pub(super) fn add_quarantined(&self, dir_name: String, messages: u64) {

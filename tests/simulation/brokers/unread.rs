@@ -6,7 +6,7 @@ use mqcontainer::broker::tables::offsets::ConsumerOffsets;
 use mqcontainer::protocol::codes::{own, request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::pop::{PopResponse, init_mode};
-use mqcontainer::protocol::ids::{QueueId, QueueOffset};
+use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer::protocol::pop::Receipts;
 use mqcontainer::protocol::record::{BodyCrc, records};
 use mqcontainer::protocol::topic_name;
@@ -127,6 +127,20 @@ fn send_until_refused(broker: &mut Broker, mut on_sent: impl FnMut(&mut Broker))
         on_sent(broker);
         response.remark.filter(|_| response.code != response::SUCCESS).map(|remark| remark.to_string())
     })
+}
+
+#[test]
+fn only_the_deletion_of_unread_files_can_make_consumers_wait() {
+    for (config_lines, may_wait) in [("", false), (DELETES_UNREAD, true)] {
+        let broker = &mut with_message(config_lines);
+        consume(broker, "g", TOPIC);
+        run_short_of_space(broker);
+        assert!(has_cleaned(broker));
+        let view = broker.view();
+        view.set_skippable_end(PhysicalOffset(0));
+        assert!(view.has_deleted_old_messages());
+        assert_eq!(view.awaits_old_messages(), may_wait);
+    }
 }
 
 #[test]

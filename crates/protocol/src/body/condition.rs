@@ -28,6 +28,8 @@ pub struct Condition {
     pub file_bytes: i64,
     /// Whether messages before `log_start` have not expired yet.
     pub has_lost_old_messages: bool,
+    /// Whether the replica has deleted those messages itself, when no group needed them any more.
+    pub are_old_messages_unneeded: bool,
     /// Whether a file of topics, groups or offsets was lost, and its content has not been fetched again.
     pub has_lost_tables: bool,
     /// Whether a part of the store cannot be read, or was given up as corrupt.
@@ -118,7 +120,7 @@ impl Condition {
         let candidates = || group.iter().chain([self]).filter(|it| it.is_candidate());
         let is_shorter = |replica: &Condition| candidates().any(|other| replica.starts_later_than(other));
         let longest = || candidates().filter(|other| !is_shorter(other));
-        if self.has_lost_old_messages && is_shorter(self) {
+        if is_shorter(self) {
             Some(Lack::OldMessages)
         } else if self.is_damaged && longest().any(|other| !other.is_damaged) {
             Some(Lack::IntactStore)
@@ -131,7 +133,11 @@ impl Condition {
 
     /// Returns whether the replica has lost something, which another one may have.
     pub fn has_losses(&self) -> bool {
-        self.has_lost_old_messages || self.has_lost_tables || self.is_damaged
+        self.misses_old_messages() || self.has_lost_tables || self.is_damaged
+    }
+
+    fn misses_old_messages(&self) -> bool {
+        self.has_lost_old_messages && !self.are_old_messages_unneeded
     }
 
     /// Returns whether the replica is the master or has caught up with it.
@@ -151,7 +157,7 @@ impl Condition {
             false => 0,
         };
         // A log that ends before this one starts cannot catch up with it.
-        self.has_lost_old_messages
+        self.misses_old_messages()
             && other.log_start.0.saturating_add(slack) < self.log_start.0
             && self.log_start <= other.log_end
     }
@@ -258,6 +264,14 @@ mod tests {
             assert_eq!(stop(longer, &[shorter; 2], 0), StopVerdict::Continues);
         }
         assert_eq!(cleaned(11).lack(&[cleaned(1)]), Some(Lack::OldMessages));
+    }
+
+    #[test]
+    fn deleting_unneeded_messages_is_no_loss() {
+        let shorter = Condition { are_old_messages_unneeded: true, ..cleaned(30) };
+        assert!(!shorter.has_losses());
+        assert_eq!(shorter.may_lead(&[cleaned(0)]), Ok(()));
+        assert_eq!(stop(cleaned(0), &[shorter; 2], 0), StopVerdict::Continues);
     }
 
     #[test]

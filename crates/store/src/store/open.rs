@@ -236,6 +236,7 @@ impl Store {
         shared.clock.start(disk, root, now, self.reput.newest_time(), self.reput.dispatched(), self.written());
         let repair = shared.repair_target();
         repair.with_rebuilds(disk, || load_tombstones(&shared.tombstones, shared.log_reader()))?;
+        shared.losses.limit_deletion_to(shared.log.start());
         shared.missing_files.date_if_unknown(&shared.log);
         shared.missing_files.check_expiry(shared.log.start(), &self.file_cutoff());
         let worker = Worker::new(archive::load(&shared.archive, &shared.options, &shared.log, disk, now.wall)?);

@@ -23,6 +23,7 @@ use crate::disk_space::limits::{LogDisk, PendingWorkPolicy};
 use crate::disk_space::max_size::Cleaning;
 use crate::files::open_files::FileId;
 use crate::job::Work;
+use crate::losses::Deletion;
 use crate::retention::disk_usage::{DiskCheckInput, DiskReport, OldestPendingMessages, PinSearch, UnreadSearch};
 use crate::retention::pins::{DiskPressure, RetentionPins};
 use crate::retention::policy::{self, SegmentInfo};
@@ -238,7 +239,7 @@ impl Store {
         if !is_copying && !awaits_archive {
             self.retention.manual_checks_left = self.retention.manual_checks_left.saturating_sub(1);
         }
-        self.schedule_segment_deletion(decision.to_delete, &segments);
+        self.schedule_segment_deletion(decision.to_delete, &segments, decision.is_forced);
         if is_disk_low && self.may_delete_unread() {
             self.shared.losses.add_unexpired_files(policy::count_unexpired(
                 &segments,
@@ -339,7 +340,7 @@ impl Store {
 
     /// Schedules the deletion of those candidate log files that the checkpoint covers, and requests a checkpoint for
     /// the rest.
-    fn schedule_segment_deletion(&mut self, candidates: Vec<i64>, files: &[SegmentInfo]) {
+    fn schedule_segment_deletion(&mut self, candidates: Vec<i64>, files: &[SegmentInfo], is_forced: bool) {
         let checkpointed_base = self.shared.log.file_start(self.maintenance.checkpoint().queues_flushed_up_to);
         let candidate_count = candidates.len();
         let segments = policy::limit_to_checkpointed(candidates, checkpointed_base, self.maintenance.is_out_of_space);
@@ -351,6 +352,8 @@ impl Store {
         if let Some(file) = files.iter().find(|file| file.base == *last) {
             self.shared.missing_files.on_deleting(file, log_start, &self.file_cutoff());
         }
+        let may_include_unread = is_forced && self.may_delete_unread();
+        self.shared.losses.set_deletion(Deletion { end: log_start, may_include_unread });
         // Move the log start first, so that readers stop using the files before they are deleted.
         self.shared.log.set_start(log_start);
         self.shared.files.close(|id| matches!(id, FileId::Segment(base) if base < log_start.0));

@@ -16,6 +16,19 @@ impl View {
         self.shared.missing_files.are_unexpired()
     }
 
+    /// Returns whether retention has deleted the files before the start of the log. Otherwise, they were lost or never
+    /// copied.
+    #[must_use]
+    pub fn has_deleted_old_messages(&self) -> bool {
+        self.shared.losses.deletion_before(self.shared.log.start()).is_some()
+    }
+
+    /// Returns whether retention has deleted those files, and no group still needed them.
+    #[must_use]
+    pub fn are_old_messages_unneeded(&self) -> bool {
+        self.shared.losses.deletion_before(self.shared.log.start()).is_some_and(|it| !it.may_include_unread)
+    }
+
     /// Returns whether a recovery has given up corrupt messages that are not repaired yet.
     #[must_use]
     pub fn has_recovery_loss(&self) -> bool {
@@ -30,7 +43,7 @@ impl View {
     /// Returns whether consumers must not skip to the start of the log.
     #[must_use]
     pub fn awaits_old_messages(&self) -> bool {
-        self.shared.missing_files.are_awaited(&self.shared.log)
+        self.shared.missing_files.are_awaited(&self.shared.log) && !self.are_old_messages_unneeded()
     }
 
     /// Returns whether a consumer at `offset` must wait, because another replica may have that message.

@@ -48,6 +48,7 @@ impl HaState {
             log_end,
             file_bytes: view.segment_bytes(),
             has_lost_old_messages: view.has_lost_old_messages(),
+            are_old_messages_unneeded: view.are_old_messages_unneeded(),
             has_lost_tables: !self.condition.lost_tables.is_empty(),
             is_damaged: self.has_corrupt_messages(context) || view.has_read_fault(),
             is_disk_unhealthy: !view.has_disk_space()
@@ -94,7 +95,8 @@ impl HaState {
 
     /// Queries the other replicas while this one has losses. Returns whether their reports have just been renewed.
     pub(crate) fn advance_survey(&mut self, context: &BrokerContext, actions: &mut Vec<Action>) -> bool {
-        if !self.condition_if_in_sync(context).has_losses() || !self.has_electable_peer(context) {
+        let own = self.condition_if_in_sync(context);
+        if !own.has_losses() || !self.has_electable_peer(context) {
             self.condition.survey = None;
             return false;
         }
@@ -103,7 +105,13 @@ impl HaState {
         if survey.deadline().is_some_and(|deadline| now < deadline) {
             return false;
         }
-        match survey.next_step(now, expected, millis(context.config.repair_wait())) {
+        // Unread messages that retention was allowed to delete justify a handover, but no wait for a silent replica.
+        let is_deliberate = own.has_lost_old_messages
+            && !own.are_old_messages_unneeded
+            && !own.has_lost_tables
+            && context.view.has_deleted_old_messages();
+        let wait_millis = if is_deliberate { 0 } else { millis(context.config.repair_wait()) };
+        match survey.next_step(now, expected, wait_millis) {
             Step::Wait => {}
             Step::FindReplicas => actions.push(Action::FindReplicas),
             Step::Query(addresses) => actions.extend(addresses.into_iter().map(|address| query(context, address))),

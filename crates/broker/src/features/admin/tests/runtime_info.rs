@@ -17,7 +17,9 @@ fn runtime_info_of_an_empty_slave_has_no_earliest_message() {
 fn runtime_info_shows_that_consumers_wait_until_the_other_replicas_have_reported_their_logs() {
     let mut broker = TestBroker::new();
     expire_first_file(&mut broker);
-    // Like a restored broker, it now dates the missing file by its oldest message, which has not expired.
+    // Like a restored broker, it has no record of the deletion, and dates the missing file by its oldest message, which
+    // has not expired.
+    std::fs::remove_file(broker.machine.core.context.config.store.root.join("losses")).unwrap();
     let mut broker = broker.crash_and_reopen();
     let unanswered = ConditionSurvey::new(broker.now.steady);
     for (survey, must_wait) in [(Some(unanswered), true), (None, false)] {
@@ -29,6 +31,18 @@ fn runtime_info_shows_that_consumers_wait_until_the_other_replicas_have_reported
         let info: KvTable = json::from_java(&broker.call(GET_BROKER_RUNTIME_INFO, &[], "").body.to_bytes()).unwrap();
         assert_eq!(info.table.get("waitsFor").is_some_and(|it| it.starts_with("makes consumers wait")), must_wait);
     }
+}
+
+#[test]
+fn consumers_wait_for_no_replica_after_a_deletion_by_retention_and_a_restart() {
+    let mut broker = TestBroker::new();
+    expire_first_file(&mut broker);
+    let mut broker = broker.crash_and_reopen();
+    let core = &mut broker.machine.core;
+    core.ha.condition.survey = Some(ConditionSurvey::new(core.context.time.steady));
+    core.ha.guard_old_messages(&core.context);
+    assert!(core.context.view.has_lost_old_messages() && !core.context.view.awaits_old_messages());
+    assert!(!core.ha.condition(&core.context).has_losses());
 }
 
 #[test]
