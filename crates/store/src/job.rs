@@ -141,7 +141,7 @@ pub(super) enum WorkResult {
     CreateSegment(Result<i64, Error>),
     WriteTails(TailsWritten),
     ReadBack(Result<Option<Chunk>, Error>),
-    CheckDisk(Result<DiskReport, Error>),
+    CheckDisk(Result<Box<DiskReport>, Error>),
     DeleteSegments {
         deleted: usize,
         result: Result<(), Error>,
@@ -262,7 +262,7 @@ impl Job {
                 losses.save_if_changed(disk);
                 shared.missing_files.date_if_unknown(log);
                 shared.block_cache.clear_if_idle();
-                WorkResult::CheckDisk(check_disk(store, log, queues, archive, disk, input))
+                WorkResult::CheckDisk(check_disk(store, log, queues, archive, disk, input).map(Box::new))
             }
             Work::DeleteSegments { segments, log_start } => {
                 let target = DeletionTarget { store, log, queues, index, floors, archive };

@@ -55,7 +55,12 @@ impl TestMessage {
     }
 
     fn matches(&self, record: &RecordView<'_>) -> bool {
-        record.body == self.body && record.properties.starts_with(self.properties.as_bytes())
+        // The broker replaces a client's checksum with its own.
+        fn without_checksums(properties: &[u8]) -> Vec<&[u8]> {
+            properties.split_inclusive(|byte| *byte == 2).filter(|pair| !pair.starts_with(b"__CRC32#\x01")).collect()
+        }
+        let sent = without_checksums(self.properties.as_bytes());
+        record.body == self.body && without_checksums(record.properties).starts_with(&sent)
     }
 }
 

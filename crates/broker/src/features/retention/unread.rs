@@ -105,7 +105,7 @@ impl Readers {
             group: Some(group),
         };
         let slowest = self.groups_of(topic).map(position).min_by_key(|first| first.offset);
-        slowest.or_else(|| self.awaits_a_group(topic).then(|| FirstUnread { offset: QueueOffset(0), group: None }))
+        slowest.or_else(|| self.awaits_a_group(topic).then_some(FirstUnread { offset: QueueOffset(0), group: None }))
     }
 
     /// Iterates over the groups that read a topic's own queues. A group may appear twice.
