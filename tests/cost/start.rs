@@ -8,6 +8,7 @@ use mqcontainer::env::testing::HostDisk;
 use tempfile::TempDir;
 
 use super::counting_disk::{Counters, Counting};
+use crate::ASYNC_FLUSH;
 use crate::HeapStats;
 use crate::support::simulation::Simulation;
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port};
@@ -64,7 +65,8 @@ fn measure(broker_count: usize) -> TestResult<[Cost; 3]> {
 fn run(dir: TempDir, ports: &[u16], end: End) -> TestResult<(TempDir, Cost)> {
     let (simulation, counters) = (Simulation::new()?, Arc::<Counters>::default());
     let disk = Arc::new(Counting { inner: HostDisk, counters: Arc::clone(&counters) });
-    let tables: Vec<String> = ports.iter().map(|port| broker_table(&format!("b{port}"), *port)).collect();
+    // With SYNC_FLUSH, the scan of the zeros ahead of the log would hide the rest of a start's reads.
+    let tables: Vec<String> = ports.iter().map(|port| broker_table(&format!("b{port}"), *port) + ASYNC_FLUSH).collect();
     let allocated_before = HeapStats::get().total_bytes;
     let running =
         simulation.run(TestContainer::start_in(dir, &tables.concat(), |env| Env { disk, ..simulation.adopt(env) }))?;
