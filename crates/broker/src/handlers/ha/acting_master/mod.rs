@@ -386,7 +386,7 @@ pub(crate) fn advance_pre_online(
             ha.group.next_step_at = until;
             let waits_for = match pre_online.required_slaves().next() {
                 Some(slave) => format!(
-                    "{waits_for}. This master has lost power or a file, so only broker {slave} may have some of what \
+                    "{waits_for}. This master has lost power, so only broker {slave} may have some of what \
                      was acknowledged. Start it or, if it is gone for good, run {}",
                     Advice::forget_replica(&context.identity.name, slave)
                 ),

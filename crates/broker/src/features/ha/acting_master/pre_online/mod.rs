@@ -19,7 +19,7 @@
 //!
 //! A master whose slaves serve reads, or that had slaves and did not stop gracefully, goes through this phase even without
 //! `enableSlaveActingMaster`. Its slaves then connect to its HA port by themselves, or else the container looks them up.
-//! The master waits a few seconds for them. If it has lost power or a table, and its sends need a slave, only that slave
+//! The master waits a few seconds for them. If it has lost power, and its sends need a slave, only that slave
 //! may have what was acknowledged. It then waits until each has responded, or an operator has made it forget them.
 //!
 //! There are two reasons for this phase. While the master was down, its slave served consumers and delivered delayed
@@ -231,8 +231,8 @@ impl PreOnline {
     /// Returns the previous slaves without whose logs this master must not lead, because they would give up what it has
     /// lost. That excludes a restored master, for which slaves keep their logs, and a resync, which has its own source.
     pub(crate) fn required_slaves(&self) -> impl Iterator<Item = BrokerId> {
-        let SlavesFile { ids, has_lost_data, needs_resync, restore, .. } = &self.awaited.slaves;
-        let may_lack_acknowledged = *has_lost_data && !needs_resync && *restore != Some(Restore::Pending);
+        let SlavesFile { ids, needs_resync, restore, .. } = &self.awaited.slaves;
+        let may_lack_acknowledged = self.has_lost_power && !needs_resync && *restore != Some(Restore::Pending);
         let are_required = may_lack_acknowledged && self.do_sends_need_slave && self.is_comparing_logs();
         ids.difference(&self.compared_members).copied().filter(move |_| are_required)
     }

@@ -228,6 +228,7 @@ const DAY_MILLIS: i64 = 86_400_000;
 fn sync_master_with_slaves_file(file: &str) -> PreOnline {
     let mut master = master_with_slaves_file(file);
     master.do_sends_need_slave = true;
+    master.has_lost_power = file.contains("lost-data");
     step_at(&mut master, 0, 100);
     master
 }
@@ -252,10 +253,14 @@ fn a_master_that_lost_data_waits_for_each_slave_until_it_responds_or_is_forgotte
 #[test]
 fn a_master_leads_without_a_slave_that_has_nothing_to_lose() {
     let mut acknowledges_alone = master_with_slaves_file("lost-data\n1\n");
+    acknowledges_alone.has_lost_power = true;
     step_at(&mut acknowledges_alone, 0, 100);
     let killed = sync_master_with_slaves_file("1\n");
     let restored = sync_master_with_slaves_file("restored\nlost-data\n1\n");
-    for mut master in [acknowledges_alone, killed, restored] {
+    // A master writes some tables only when they change, so a kill can leave it without one.
+    let mut lacks_a_table = sync_master_with_slaves_file("lost-data\n1\n");
+    lacks_a_table.has_lost_power = false;
+    for mut master in [acknowledges_alone, killed, restored, lacks_a_table] {
         assert_eq!(step_at(&mut master, SLAVE_WAIT_MILLIS, 100), "Lead", "{master:?}");
     }
 }
