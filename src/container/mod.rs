@@ -243,6 +243,11 @@ fn create_process_status(
     status
 }
 
+fn with_memory_guard(env: &Env, host_env: &HostEnv) -> Env {
+    let limit = mqcontainer_config::memory_limit(host_env).map(i64::unsigned_abs);
+    Env { memory: Arc::new(MemoryGuard::new(limit)), ..env.clone() }
+}
+
 async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container, StartError> {
     let tls = ContainerTls::load(&config, &*env.disk)?;
     tls.watch(&config, env);
@@ -258,9 +263,8 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     let registrar = Registrar::for_container(&config.container, env, &transport).await;
     // TLS and authentication for the HA and Raft connections between replicas.
     let link_security = tls.link_security(&config, env, &transport, &access);
-    let memory_guard = Arc::new(MemoryGuard::new(mqcontainer_config::memory_limit(&host_env).map(i64::unsigned_abs)));
     let shared = Arc::new(Shared {
-        env: Env { memory: memory_guard, ..env.clone() },
+        env: with_memory_guard(env, &host_env),
         port_table: port_table.clone(),
         registrar: registrar.clone(),
         survey_client: Default::default(),
@@ -317,15 +321,14 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         tls,
         controller: embedded_controller.cloned(),
     };
-    let http = serve_http(http, scraper, admin_service.clone(), namesrv.as_ref().map(|it| it.handle.clone()));
     Ok(Container {
+        http: serve_http(http, scraper, admin_service.clone(), namesrv.as_ref().map(|it| it.handle.clone())),
         supervisor,
         reloader: admin_service.reloader(),
         registrar,
         dledger_transport: shared.dledger_transport.clone(),
         namesrv,
         controller,
-        http,
         proxy,
         ports,
         access,

@@ -40,7 +40,7 @@ async fn new_and_existing_data_is_closed_to_others_but_not_to_the_group() -> Tes
     for name in ["a/consumequeue/t", "log", "controller/controller-n0", "kvConfig.json.lock", "audit.log"] {
         assert!(dir.path().join(name).exists(), "{name}");
     }
-    assert_eq!(open_to_others(dir.path()), [Path::new(""); 0]);
+    assert_eq!(open_to_others(dir.path()), [] as [&Path; 0]);
 
     let foreign = dir.path().join("notes");
     fs::write(&foreign, "")?;

@@ -53,7 +53,7 @@ pub(super) async fn until_value(
 /// Returns a whole response, including its status line and headers, in lower case.
 async fn raw_response(running: &TestContainer, path: &str, headers: &str) -> TestResult<String> {
     let mut stream = TcpStream::connect(running.container.http_address().ok_or("no HTTP port")?).await?;
-    stream.write_all(format!("GET {path} HTTP/1.0\r\n{headers}\r\n").as_bytes()).await?;
+    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n{headers}\r\n").as_bytes()).await?;
     let mut response = String::new();
     stream.read_to_string(&mut response).await?;
     Ok(response.to_lowercase())
