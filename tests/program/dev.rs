@@ -305,6 +305,8 @@ async fn a_new_topic_takes_fifo_delayed_and_transactional_messages_and_filters()
     }
     bodies.sort();
     assert_eq!(bodies, ["committed", "delayed", "fifo"]);
+    // Without a heartbeat, the broker would take the earlier filters for those of other members.
+    assert_eq!(client.call_for_code("Heartbeat", &grpc::heartbeat()).await, Code::Ok);
     for (kind, expression) in [(FilterType::Sql, "TAGS = 'paid'"), (FilterType::Tag, "paid")] {
         for tag in ["open", "paid"] {
             client.send(message_with(tag, |it| it.tag = Some(tag.into()))).await;

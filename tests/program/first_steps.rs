@@ -73,7 +73,11 @@ impl Reader<'_> {
             ["cargo", "run"] | ["mqcontainer"] => self.start_server("mqcontainer")?,
             ["mqcontainer", "run", ..] => self.start_server(line)?,
             ["mqcontainer", "send", ..] => self.run(&format!("{line} --timeout 1m"), &documented),
-            ["mqcontainer", "bench", ..] => self.run(&format!("{line} --quick"), &documented),
+            ["mqcontainer", "bench", ..] => {
+                // The reader's directory is in memory, where the default, SYNC_FLUSH, cannot be measured.
+                let on_disk = tempfile::tempdir_in(paths::target_tmp_dir())?;
+                self.run(&format!("TMPDIR='{}' {line} --quick", on_disk.path().display()), &documented);
+            }
             _ => self.run(line, &documented),
         }
         Ok(())

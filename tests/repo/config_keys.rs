@@ -122,7 +122,9 @@ fn every_config_key_is_read_or_marked_idle() {
         candidates.any(|source| source.code.contains(&format!("\"{key}\"")))
     };
     let is_read = |parser: &str, key: &str| {
-        let Some((before_key, _)) = parser.split_once(&format!("\"{key}\")")) else { return false };
+        // The name is an argument or a constant.
+        let uses = [')', ';'].map(|end| parser.split_once(&format!("\"{key}\"{end}")));
+        let Some((before_key, _)) = uses.into_iter().flatten().next() else { return false };
         let accessor = before_key.lines().nth_back(1).and_then(|line| line.split_once(" fn ")?.1.split_once("(&self)"));
         let is_called = |name: &str| {
             all_sources.iter().any(|source| !source.is_test() && source.code.contains(&format!(".{name}()")))

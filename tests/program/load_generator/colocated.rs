@@ -55,7 +55,7 @@ fn starts_its_own_brokers_and_writes_a_report() -> TestResult<()> {
         "repeat the command on an idle machine without `--quick`.",
         "| One process / a process each | 3 brokers |",
         "messages of 200 bytes",
-        "A send does not wait for an fsync.",
+        "A send does not wait for an fsync (`ASYNC_FLUSH`).",
         "bench colocated --quick",
     ] {
         assert!(report.contains(expected), "{expected}: {report}");
