@@ -32,10 +32,7 @@ pub(crate) fn checked_directives<'p>(
         value::check(name, text).map_err(|error| illegal(error.to_string()))?;
     }
     if is_new {
-        // `properties::iter` skips a pair without a value, so the message would be delivered at once.
-        let pairs = client_properties.split(char::from(properties::PAIR_SEPARATOR));
-        let without_value = pairs.filter_map(|pair| pair.strip_suffix(char::from(properties::NAME_VALUE_SEPARATOR)));
-        for name in without_value.filter(|name| is_delay(*name)) {
+        if let Some(name) = empty_delay(client_properties) {
             value::check(name, "").map_err(|error| illegal(error.to_string()))?;
         }
         check_header(header, &directives)?;
@@ -66,6 +63,13 @@ pub(crate) fn check_header(header: &SendRequest<'_>, directives: &Directives<'_>
         _ => return Ok(()),
     };
     Err(Error::MessageIllegal { reason })
+}
+
+/// Returns the name of a delay without a value. `properties::iter` skips it, so the message would be delivered at once.
+pub(crate) fn empty_delay(client_properties: &str) -> Option<&str> {
+    let pairs = client_properties.split(char::from(properties::PAIR_SEPARATOR));
+    let mut without_value = pairs.filter_map(|pair| pair.strip_suffix(char::from(properties::NAME_VALUE_SEPARATOR)));
+    without_value.find(|name| *name == key::DELAY_TIME_LEVEL || TIMER_PROPERTIES.contains(name))
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ use crate::basics::context::BrokerContext;
 use crate::basics::request::RequestId;
 use crate::features::ha::HaState;
 use crate::features::responses::PendingResponses;
-use crate::features::send::directives::check_header;
+use crate::features::send::directives::{check_header, empty_delay};
 use crate::features::send::fast_path::{AcceptedSend, FastPathSend};
 use crate::features::send::result::{AppendResponseFields, SendResponseDraft};
 use crate::features::send::unique_ids::UniqueKeyGenerator;
@@ -128,6 +128,7 @@ fn needs_no_special_handling(directives: &Directives<'_>, client_properties: &st
     let is_delayed_or_transactional = super::batch::is_delayed_or_transactional(directives);
     !(is_delayed_or_transactional
         || directives.has_broker_properties
+        || empty_delay(client_properties).is_some()
         || client_properties.contains(key::PRIORITY)
         || client_properties.contains(key::LITE_TOPIC))
 }
