@@ -30,7 +30,9 @@ impl Cluster {
         let ports = Vec::from_iter(names.iter().map(|_| [(); 3].map(|()| free_port())));
         let controllers = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
         let peers = [0, 1, 2].map(|host| format!("n{host}-{}", controllers[host])).join(";");
-        let controller_mode = format!("enableControllerMode = true\ncontrollerAddr = {controllers:?}\n");
+        // The tests go on right after a handover, before the third replica is in sync with the new master.
+        let controller_mode =
+            format!("enableControllerMode = true\ncontrollerAddr = {controllers:?}\nminInSyncReplicas = 1\n");
         let mut hosts = Vec::new();
         for host in 0..3 {
             let dir = tempfile::tempdir()?;
