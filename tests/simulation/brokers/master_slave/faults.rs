@@ -21,9 +21,16 @@ impl World {
     }
 
     pub(super) fn send_message(&mut self) {
+        self.send_message_if(|_| true);
+    }
+
+    pub(super) fn send_message_if(&mut self, is_wanted: impl Fn(&Message) -> bool) {
         let (wall, id) = (self.clock(LEADER).wall, self.next_id());
-        let Message { command, body, level } =
-            self.mode.load.next_message(wall.0, self.uses_light_queues, &mut self.load_rng);
+        let message = self.mode.load.next_message(wall.0, self.uses_light_queues, &mut self.load_rng);
+        if !is_wanted(&message) {
+            return;
+        }
+        let Message { command, body, level } = message;
         if let Some(level) = level {
             self.mode.delayed_messages.record_send(body.clone(), level, self.now, wall);
         }

@@ -147,7 +147,9 @@ fn a_master_that_lost_a_block_and_its_power_waits_for_the_slave_that_has_the_mes
 fn a_slave_whose_oldest_files_have_expired_reports_that_it_diverges_from_an_emptied_master() {
     assert_script_catches(Bug::IgnoreUnrelatedLog, "the slave reports that it has diverged", |bug| {
         let mut world = World::calm(bug, SYNC, 2);
-        world.send(100);
+        // This slave fetches no delay offsets, so a delayed message would keep its file.
+        (0..120).for_each(|_| world.send_message_if(|message| message.level.is_none()));
+        world.advance(200);
         world.run_retention(SLAVE);
         world.wait_until("files have expired", |world| world.log_start(SLAVE) > 0);
         world.replace_store(LEADER, Vec::new());

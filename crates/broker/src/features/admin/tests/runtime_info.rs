@@ -14,6 +14,7 @@ fn runtime_info_of_an_empty_slave_has_no_earliest_message() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the test removes a file")]
 fn runtime_info_shows_that_consumers_wait_until_the_other_replicas_have_reported_their_logs() {
     let mut broker = TestBroker::new();
     expire_first_file(&mut broker);
