@@ -290,7 +290,7 @@ fn shell_commands_reach_no_other_cluster() -> TestResult<()> {
 }
 
 #[tokio::test]
-async fn a_new_topic_takes_fifo_delayed_and_transactional_messages_and_filters() {
+async fn a_new_topic_takes_fifo_delayed_and_transactional_messages() {
     let machine = Machine::new();
     let instance = machine.start("");
     let client = instance.client().await;
@@ -305,9 +305,14 @@ async fn a_new_topic_takes_fifo_delayed_and_transactional_messages_and_filters()
     }
     bodies.sort();
     assert_eq!(bodies, ["committed", "delayed", "fifo"]);
-    // Without a heartbeat, the broker would take the earlier filters for those of other members.
-    assert_eq!(client.call_for_code("Heartbeat", &grpc::heartbeat()).await, Code::Ok);
+}
+
+#[tokio::test]
+async fn filters_need_no_setup() {
     for (kind, expression) in [(FilterType::Sql, "TAGS = 'paid'"), (FilterType::Tag, "paid")] {
+        let machine = Machine::new();
+        let instance = machine.start("");
+        let client = instance.client().await;
         for tag in ["open", "paid"] {
             client.send(message_with(tag, |it| it.tag = Some(tag.into()))).await;
         }
