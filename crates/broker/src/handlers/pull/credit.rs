@@ -6,7 +6,8 @@ use std::sync::Arc;
 use mqcontainer_store::{GetStatus, ReadResult};
 
 use super::diversion::read_action;
-use super::{hold_or_respond, not_found_response};
+use super::responses::not_found_response;
+use super::waiting::hold_or_respond;
 use crate::basics::context::BrokerContext;
 use crate::features::pull::consumer_state::ConsumerState;
 use crate::features::pull::long_poll::{Pull, PullCredit};

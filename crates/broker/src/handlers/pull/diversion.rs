@@ -23,7 +23,8 @@ use mqcontainer_protocol::sys_flag::perm;
 use mqcontainer_protocol::topic_name;
 use mqcontainer_store::{Append, Appended, GetStatus, NewMessage, ReadResult};
 
-use super::{PullHandler, PullOutcome, not_found_response, pull_response};
+use super::PullHandler;
+use super::responses::{PullOutcome, not_found_response, pull_response};
 use crate::basics::context::BrokerContext;
 use crate::basics::durability::Durability;
 use crate::basics::error::Error;
