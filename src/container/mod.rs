@@ -258,7 +258,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     let access = Access::start(&config.security, env).map_err(mqcontainer_ports::Error::AuditLog)?;
     let peers = PeerDirectory::new(access.trust(), &config).await;
     let process_status = create_process_status(&config, env, &transport, &tls);
-    let namesrv = start_namesrv(&config, env, &port_table, &access, &process_status.reachability).await?;
+    let namesrv = start_namesrv(&config, env, &port_table, &access, &process_status).await?;
     let controller = start_controller(&config, env, &port_table, &access, &metrics).await?;
     let registrar = Registrar::for_container(&config.container, env, &transport).await;
     // TLS and authentication for the HA and Raft connections between replicas.
@@ -415,7 +415,7 @@ async fn start_namesrv(
     env: &Env,
     port_table: &PortTable,
     access: &Access,
-    reachability: &Arc<reachability::Reachability>,
+    process_status: &Arc<process::status::ProcessStatusSource>,
 ) -> Result<Option<NameServer>, StartError> {
     let Some(options) = &config.namesrv else { return Ok(None) };
     let credentials = config.security.credentials_for_registered_brokers(&config.security.namesrv);
@@ -424,8 +424,13 @@ async fn start_namesrv(
     let handle =
         mqcontainer_namesrv::start_embedded(options.into(), &embedding, credentials, env, port_table.transport())
             .await?;
-    let service =
+    let reachability = &process_status.reachability;
+    let name_server =
         reachability.gate_name_server(handle.with_networks(options.networks.clone()), config, Arc::clone(&env.clock));
+    let service: Arc<dyn mqcontainer_remoting::Service> = Arc::new(process::listed_brokers::WithListedBrokers {
+        name_server,
+        process_status: Arc::clone(process_status),
+    });
     let admission = Admission::new(Port::NameServer, AdmissionLimits::default(), Arc::clone(&env.clock));
     let port_table =
         port_table.with_guard(access.create_server_guard(Port::NameServer, PortKind::NameServer, NAMESRV_OWNER));

@@ -67,6 +67,9 @@ pub struct DeadLetterQueue {
     pub pending: i64,
     /// The store time of the newest dead letter, in milliseconds since the Unix epoch.
     pub last_stored_at: Option<i64>,
+    /// Whether a broker has not contributed, so that the sums may be too low. [`Partial::errors`] says which.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_incomplete: bool,
     /// The number of pending dead letters that were stored within the last hour.
     #[serde(skip)]
     pub(super) recent: i64,
@@ -222,7 +225,8 @@ impl AdminClient {
         for part in successes_or_error(results, &mut errors)?.into_iter().flatten().flatten() {
             sums.entry(part.group.clone()).or_default().include(part);
         }
-        Ok(Partial { value: sums.into_values().collect(), errors })
+        let is_incomplete = !errors.is_empty();
+        Ok(Partial { value: sums.into_values().map(|sum| DeadLetterQueue { is_incomplete, ..sum }).collect(), errors })
     }
 
     /// Returns the counts for each non-empty queue of a dead letter topic on one broker.
@@ -239,6 +243,7 @@ impl AdminClient {
                 messages: range.messages(),
                 pending: record.pending(stored),
                 last_stored_at: range.last_stored_at,
+                is_incomplete: false,
                 recent: record.pending(first_recent..range.max_offset),
             });
         }

@@ -77,12 +77,8 @@ pub enum Error {
         /// The broker name.
         broker: String,
     },
-    /// No replica of this broker is registered any more. Only an mqcontainer NameServer remembers such a broker.
-    #[error(
-        "{broker} is missing: none of its replicas is registered; start it or, if it runs, see what its /readyz waits \
-         for; run {} only if it will not return",
-        Advice::forget_broker(broker)
-    )]
+    /// No replica of this broker is registered, although an mqcontainer NameServer remembers it or a cluster file lists it.
+    #[error("{broker} is missing: none of its replicas is registered; {} says what to do", Advice::status())]
     BrokerMissing {
         /// The broker name.
         broker: String,

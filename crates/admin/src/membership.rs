@@ -1,7 +1,9 @@
-//! The brokers that the NameServers know: those that are registered, and those that an mqcontainer NameServer misses.
+//! The brokers that the NameServers know: those that are registered, and those that an mqcontainer NameServer misses
+//! because it remembers them or its cluster file lists them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use mqcontainer_protocol::body::hosts::LISTED_BROKERS_FIELD;
 use mqcontainer_protocol::body::reachability::CUT_OFF_FIELD;
 use mqcontainer_protocol::body::route::ExtendedClusterInfo;
 use mqcontainer_protocol::codes::{own, request, response};
@@ -23,6 +25,8 @@ pub struct Membership {
     /// The replicas that are no longer registered, by name. No list is empty, and each starts with the replica that
     /// left last.
     pub(super) missing_replicas: BTreeMap<String, Vec<Broker>>,
+    /// The names that only a cluster file knows. Their cluster and topics are unknown, so any operation may need them.
+    pub(super) unseen_names: BTreeSet<String>,
 }
 
 impl From<ExtendedClusterInfo> for Membership {
@@ -38,7 +42,7 @@ impl From<ExtendedClusterInfo> for Membership {
             };
             missing_replicas.entry(name).or_default().push(broker);
         }
-        Membership { groups: replica_groups(info.broker_addr_table), missing_replicas }
+        Membership { groups: replica_groups(info.broker_addr_table), missing_replicas, unseen_names: BTreeSet::new() }
     }
 }
 
@@ -63,7 +67,8 @@ impl Membership {
 
     /// Returns an error for each broker name that has no registered replica.
     pub fn errors(&self) -> Vec<Error> {
-        self.missing_names().map(|broker| Error::BrokerMissing { broker: broker.name.clone() }).collect()
+        let names = self.missing_names().map(|broker| &broker.name).chain(&self.unseen_names);
+        names.map(|name| Error::BrokerMissing { broker: name.clone() }).collect()
     }
 
     /// Returns the error for the first missing broker name, or else `fallback`.
@@ -80,7 +85,9 @@ impl Membership {
     }
 
     fn has_name(&self, name: &str) -> bool {
-        self.missing_replicas.contains_key(name) || self.groups.iter().any(|group| group.primary.name == name)
+        self.missing_replicas.contains_key(name)
+            || self.unseen_names.contains(name)
+            || self.groups.iter().any(|group| group.primary.name == name)
     }
 }
 
@@ -90,18 +97,24 @@ struct View {
     cluster: ExtendedClusterInfo,
     /// Whether the hosts of all NameServers that have answered are cut off.
     is_cut_off: bool,
+    /// The broker names in their cluster files.
+    listed_names: BTreeSet<String>,
 }
 
 impl Answer for View {
     fn decode(response: Command) -> Result<View, JsonError> {
         let is_cut_off = response.ext.get(CUT_OFF_FIELD).is_some();
-        Ok(View { cluster: ExtendedClusterInfo::decode(response)?, is_cut_off })
+        let listed = response.ext.get(LISTED_BROKERS_FIELD);
+        let listed_names: BTreeSet<String> =
+            listed.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
+        Ok(View { cluster: ExtendedClusterInfo::decode(response)?, is_cut_off, listed_names })
     }
 
     fn merge(views: Vec<View>) -> Option<View> {
         let is_cut_off = views.iter().all(|view| view.is_cut_off);
+        let listed_names = views.iter().flat_map(|view| &view.listed_names).cloned().collect();
         let cluster = ExtendedClusterInfo::merge(views.into_iter().map(|view| view.cluster).collect())?;
-        Some(View { cluster, is_cut_off })
+        Some(View { cluster, is_cut_off, listed_names })
     }
 }
 
@@ -116,7 +129,13 @@ impl AdminClient {
     #[doc(hidden)]
     pub async fn membership(&self, topic: Option<&str>) -> Result<Membership, Error> {
         let view = self.query_namesrvs::<View>(&query(topic)).await?.unwrap_or_default();
-        let membership = Membership::from(view.cluster);
+        let mut membership = Membership::from(view.cluster);
+        membership.unseen_names = view.listed_names.into_iter().filter(|name| !membership.has_name(name)).collect();
+        if topic.is_some() && !membership.unseen_names.is_empty() {
+            // The answer has also left out the names that are known not to have the topic.
+            let all = self.query_namesrvs::<View>(&query(None)).await?.unwrap_or_default().cluster;
+            membership.unseen_names.retain(|name| all.missing_brokers.iter().all(|known| known.broker_name != *name));
+        }
         // The only survivor of a cluster is cut off too, and the commands that recover from that need its answer.
         if view.is_cut_off && Box::pin(self.runs_beyond_cut(&membership)).await {
             return Err(Error::Unavailable(
@@ -147,6 +166,7 @@ impl AdminClient {
             return Err(Error::not_found("broker", name));
         }
         membership.retain(|broker| scope.brokers.is_empty() || scope.brokers.contains(&broker.name));
+        membership.unseen_names.retain(|name| scope.brokers.is_empty() || scope.brokers.contains(name));
         if membership.groups.is_empty() {
             return Err(
                 membership.missing_or(Error::Unavailable("none of the selected brokers is registered".to_owned()))

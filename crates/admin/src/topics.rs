@@ -41,6 +41,9 @@ pub struct Topic {
     pub messages: i64,
     /// The brokers that have the topic, sorted by name.
     pub brokers: Vec<TopicOnBroker>,
+    /// Whether a broker has not contributed, so that the sums may be too low. [`Partial::errors`] says which.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_incomplete: bool,
 }
 
 /// The settings and queues of a topic on one broker.
@@ -220,7 +223,7 @@ fn queue_ranges(stats: &TopicStatsTable) -> Vec<QueueRange> {
 
 pub(super) fn summarize_topic(name: String, brokers: Vec<TopicOnBroker>) -> Topic {
     let messages = brokers.iter().flat_map(|broker| &broker.queues).map(QueueRange::messages).sum();
-    Topic { name, messages, brokers }
+    Topic { name, messages, brokers, is_incomplete: false }
 }
 
 impl AdminClient {
@@ -237,10 +240,10 @@ impl AdminClient {
         for (name, on_broker) in successes_or_error(results.await, &mut errors)?.into_iter().flatten() {
             topics.entry(name).or_default().push(on_broker);
         }
-        Ok(Partial {
-            value: topics.into_iter().map(|(name, brokers)| summarize_topic(name, brokers)).collect(),
-            errors,
-        })
+        let is_incomplete = !errors.is_empty();
+        let topics =
+            topics.into_iter().map(|(name, brokers)| Topic { is_incomplete, ..summarize_topic(name, brokers) });
+        Ok(Partial { value: topics.collect(), errors })
     }
 
     pub(super) async fn topics_on_broker(
@@ -279,7 +282,8 @@ impl AdminClient {
             Ok(on_broker)
         };
         let brokers = split_off_errors(concurrently(brokers.iter().map(describe).collect()).await, &mut errors);
-        Ok(Partial { value: summarize_topic(topic.to_owned(), brokers), errors })
+        let value = Topic { is_incomplete: !errors.is_empty(), ..summarize_topic(topic.to_owned(), brokers) };
+        Ok(Partial { value, errors })
     }
 
     /// Returns the groups that subscribe to a topic or have consumer offsets in it, sorted by name. The built-in groups

@@ -18,6 +18,7 @@ mod banner;
 pub(super) mod fd_budget;
 pub(super) mod health;
 pub(super) mod host;
+pub(super) mod listed_brokers;
 mod notifications;
 pub(super) mod orphans;
 pub(super) mod preflight;

@@ -2,6 +2,7 @@
 
 mod check;
 mod commands;
+mod listed_brokers;
 mod secured_stores;
 mod security_scripts;
 

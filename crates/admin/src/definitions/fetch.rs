@@ -65,7 +65,9 @@ impl AdminClient {
         let membership = self.membership_in(&whole_cluster, None).await?;
         let groups = &membership.groups;
         let mut cluster = ClusterDefinitions::default();
-        for missing in membership.missing_names() {
+        let cluster_name = whole_cluster.cluster.clone().unwrap_or_default();
+        let unseen = |name: &String| Broker::new(cluster_name.clone(), name.clone(), BrokerId::MASTER.0, String::new());
+        for missing in membership.missing_names().cloned().chain(membership.unseen_names.iter().map(unseen)) {
             cluster.broker_names.insert(missing.name.clone());
             let master = Broker { id: BrokerId::MASTER.0, ..missing.clone() };
             cluster.failures.push((master, Error::BrokerMissing { broker: missing.name.clone() }));

@@ -206,7 +206,9 @@ impl Health {
     #[doc(hidden)]
     pub fn missing_names(&self) -> BTreeSet<&str> {
         let is_registered = |name: &str| self.brokers.binary_search_by(|state| (*state.broker.name).cmp(name)).is_ok();
-        self.missing_brokers.iter().map(|broker| broker.name.as_str()).filter(|name| !is_registered(name)).collect()
+        let listed = self.listed_hosts().flat_map(|host| host.replicas.keys());
+        let names = self.missing_brokers.iter().map(|broker| &broker.name).chain(listed);
+        names.map(String::as_str).filter(|name| !is_registered(name)).collect()
     }
 
     /// Returns the host on which all missing and unreachable replicas of a broker name are, if it is a single one.

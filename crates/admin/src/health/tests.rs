@@ -362,6 +362,7 @@ fn a_replica_that_has_left_the_configuration_is_not_missed_in_an_outage() {
         let mut membership = Membership {
             groups: vec![crate::ReplicaGroup { primary: slave.broker.clone(), others: Vec::new() }],
             missing_replicas: [("a".to_owned(), vec![master, at("retired"), at("d")])].into(),
+            ..Membership::default()
         };
         let listing = |host: &&str| {
             let replicas = table(&[("a", at(host).address.as_str())]);

@@ -63,6 +63,9 @@ pub struct Group {
     /// Whether the caller lacks the rights of an administrator, so that all fields cover only the topics that it may read.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_limited_by_rights: bool,
+    /// Whether a broker has not contributed, so that the sums may be too low. [`Partial::errors`] says which.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_incomplete: bool,
     /// How the connected consumers receive messages, or `None` if there are none.
     #[serde(skip)]
     #[doc(hidden)]
@@ -212,6 +215,9 @@ impl AdminClient {
         }
         let mut groups: Vec<Group> = groups.into_iter().map(|(name, parts)| merge(name, parts)).collect();
         errors.extend(self.add_queues_of_other_brokers(groups.iter_mut().collect(), &reached).await);
+        for group in &mut groups {
+            group.is_incomplete = !errors.is_empty();
+        }
         Ok(Partial { value: groups, errors })
     }
 
@@ -246,6 +252,7 @@ impl AdminClient {
             let queue = MessageQueue { broker_name: lag.broker.clone(), queue_id: lag.queue, topic: lag.topic.clone() };
             lag.client_id = holders.get(&queue).cloned();
         }
+        group.is_incomplete = !errors.is_empty();
         Ok(Partial { value: group, errors })
     }
 

@@ -114,7 +114,9 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
                 let mut table = Table::new(&["GROUP", ">DEAD LETTERS", ">NOT RESENT", "NEWEST"]);
                 for queue in &queues {
                     let newest = format::value_or_dash(queue.last_stored_at.map(format::time));
-                    table.row(&[&queue.group, &queue.messages, &queue.pending, &newest]);
+                    let [messages, pending] =
+                        [queue.messages, queue.pending].map(|it| format::sum(it, queue.is_incomplete));
+                    table.row(&[&queue.group, &messages, &pending, &newest]);
                 }
                 out.table(&table)
             })

@@ -10,6 +10,11 @@ pub(super) fn value_or_dash(value: Option<impl Display>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
+/// Formats a sum over the brokers, with a mark if one of them has not contributed.
+pub(super) fn sum(value: impl Display, is_incomplete: bool) -> String {
+    format!("{value}{}", if is_incomplete { " (incomplete)" } else { "" })
+}
+
 /// Formats a count with a noun that has a regular plural, such as "1 broker" or "2 brokers".
 pub(crate) fn count<N: Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
     format!("{number} {noun}{}", if number == N::from(1) { "" } else { "s" })

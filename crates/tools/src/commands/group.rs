@@ -355,7 +355,7 @@ pub(super) fn list_table(groups: &[Group]) -> Table {
         let topics = format_topics(&topics.into_iter().map(String::as_str).collect::<Vec<_>>());
         let (lag, oldest_age) = match group.is_broadcasting {
             true => ("broadcast".to_owned(), "-".to_owned()),
-            false => (group.lag.to_string(), format_age(group.lag_millis)),
+            false => (format::sum(group.lag, group.is_incomplete), format_age(group.lag_millis)),
         };
         let consumers = group.consumers.len();
         let rate = format::rate(group.get_rate);
@@ -389,14 +389,13 @@ async fn differing_filters(admin: &AdminClient, group: &Group) -> BTreeMap<Strin
 
 fn print_group(group: &Group, differing: &BTreeMap<String, ConsumersByFilter>, out: &mut Output) -> Result<(), Error> {
     out.line(format!("Group:        {}", group.name))?;
+    let lag = format::sum(format::count(group.lag, "message"), group.is_incomplete);
     out.line(match group.lag {
         _ if group.is_broadcasting => {
             "Lag:          unknown, because broadcasting consumers keep their own offsets".into()
         }
-        0 => "Lag:          0 messages".to_owned(),
-        lag => {
-            format!("Lag:          {}, the oldest for {}", format::count(lag, "message"), format_age(group.lag_millis))
-        }
+        0 => format!("Lag:          {lag}"),
+        _ => format!("Lag:          {lag}, the oldest for {}", format_age(group.lag_millis)),
     })?;
     if group.limit().is_set() {
         out.line(format!("Delivery:     {}", describe_limit(group)))?;

@@ -187,7 +187,10 @@ pub(super) async fn print_topic(
                 printed_count += 1;
             }
             Some(ReadEvent::Gap(error)) => {
-                out.warn_incomplete(format_args!("messages may be missing: {error}{}", as_group_hint(&error)))
+                let hint = as_group_hint(&error);
+                out.warn_incomplete(format_args!(
+                    "the result is incomplete, and messages may be missing: {error}{hint}"
+                ));
             }
             Some(ReadEvent::Interrupted(error)) => out.note(format_args!("waiting: {error}{}", as_group_hint(&error))),
             None => break,

@@ -358,13 +358,14 @@ fn message_type(on_broker: &TopicOnBroker) -> String {
 pub(super) fn list_table(topics: &[Topic]) -> Table {
     // A `>` before a column title aligns the column to the right.
     let mut table = Table::new(&["TOPIC", "TYPE", ">BROKERS", ">QUEUES", ">MESSAGES", ">IN/S", ">PENDING"]);
-    for Topic { name, messages, brokers, .. } in topics {
+    for Topic { name, messages, brokers, is_incomplete, .. } in topics {
+        let messages = format::sum(messages, *is_incomplete);
         let types = Vec::from_iter(brokers.iter().map(message_type).collect::<BTreeSet<_>>()).join(",");
         let queues: i64 = brokers.iter().map(|broker| i64::from(broker.read_queues)).sum();
         let rate = format::rate(brokers.iter().map(|broker| broker.put_rate).sum());
         let pending = brokers.iter().map(|broker| broker.pending);
         let pending = format::known_sum(pending.flat_map(|work| [work.timers, work.transactions, work.in_flight]));
-        table.row(&[name, &types, &brokers.len(), &queues, messages, &rate, &pending]);
+        table.row(&[name, &types, &brokers.len(), &queues, &messages, &rate, &pending]);
     }
     table
 }
@@ -388,7 +389,7 @@ fn print_topic(
     out: &mut Output,
 ) -> Result<(), Error> {
     out.line(format!("Topic:     {}", topic.name))?;
-    out.line(format!("Messages:  {}", topic.messages))?;
+    out.line(format!("Messages:  {}", format::sum(topic.messages, topic.is_incomplete)))?;
     if let Some(time) = oldest_stored_at {
         out.line(format!("Oldest:    {}", format::time(*time)))?;
     }

@@ -11,7 +11,7 @@ mod topics;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer_admin::{Inventory, Partial};
+use mqcontainer_admin::{Health, Inventory, Partial};
 use mqcontainer_env::Computation;
 use mqcontainer_observe::http::query_parameter;
 
@@ -38,6 +38,12 @@ impl InventoryRequest<'_> {
         query_parameter(self.query, "name")
             .ok_or_else(|| ApiError::Parameter { name: "name", expected: "given".into() })
     }
+}
+
+/// Returns whether every broker has contributed to the sums of an inventory. It is collected less often than `health`, so
+/// it may also be from before the loss of a master, whose figures are then out of date.
+fn is_complete(inventory: &Partial<Inventory>, health: &Health) -> bool {
+    inventory.errors.is_empty() && health.brokers_to_query().errors.is_empty()
 }
 
 impl Api {
@@ -67,12 +73,13 @@ impl Api {
             "clients" => clients::list,
             _ => return Err(ApiError::NoSuchPath),
         };
-        let reading = self.cluster.inventory(&self.cluster.health().await?.value).await?;
+        let health = self.cluster.health().await?.value;
+        let reading = self.cluster.inventory(&health).await?;
+        let is_complete = is_complete(&reading.value, &health);
         let age = self.now().saturating_sub(reading.collected_at);
         let query: Arc<str> = query.into();
         let computation = Computation::new(reading.value.value.items, move || {
-            let Partial { value: inventory, errors } = &reading.value;
-            respond(&InventoryRequest { query: &query, inventory, is_complete: errors.is_empty(), age })
+            respond(&InventoryRequest { query: &query, inventory: &reading.value.value, is_complete, age })
         });
         self.list_thread.run(computation).await
     }

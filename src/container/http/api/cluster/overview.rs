@@ -11,6 +11,7 @@ use mqcontainer_protocol::ids::Millis;
 use serde::Serialize;
 
 use super::brokers::health_of;
+use super::is_complete;
 use crate::container::http::api::brokers::state_problem;
 use crate::container::http::api::groups::Progress;
 use crate::container::http::api::overview::{NameServer, controller_problem, group_problem};
@@ -91,8 +92,10 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
         // Only masters count, so that no replicated message counts twice.
         in_per_second: round_rate(total(|state| state.put_rate.filter(|_| state.broker.is_master()))),
         out_per_second: round_rate(total(|state| state.get_rate)),
-        rates_complete: !health.brokers.is_empty() && health.brokers.iter().all(|state| state.is_reachable),
-        lag_complete: inventory.as_ref().is_ok_and(|inventory| covers_every_name(&inventory.value.errors, health)),
+        rates_complete: !health.brokers.is_empty()
+            && health.brokers.iter().all(|state| state.is_reachable)
+            && health.missing_names().is_empty(),
+        lag_complete: inventory.as_ref().is_ok_and(|inventory| is_complete(&inventory.value, health)),
         lag_messages: inventory
             .ok()
             .map(|inventory| inventory.value.value.groups.values().map(|group| group.lag).sum()),
@@ -101,18 +104,6 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
         name_servers: health.namesrvs.iter().map(name_server).collect(),
         standbys: health.standbys.clone(),
     })
-}
-
-/// Returns whether a replica of every broker name has contributed to an inventory that has these errors.
-fn covers_every_name(errors: &[mqcontainer_admin::Error], health: &mqcontainer_admin::Health) -> bool {
-    let mut groups = health.brokers.chunk_by(|a, b| a.broker.name == b.broker.name);
-    groups.all(|replicas| replicas.iter().any(|state| state.is_reachable))
-        && !errors.iter().any(|error| {
-            matches!(
-                error,
-                mqcontainer_admin::Error::Unreachable { .. } | mqcontainer_admin::Error::BrokerMissing { .. }
-            )
-        })
 }
 
 /// Combines the findings about the failed servers of a machine on which others still respond.
