@@ -3,8 +3,8 @@
 # What the checks need from a machine. `prepare NAME` in .ci/prepare.sh calls need_NAME, which installs nothing itself,
 # but records what is missing.
 
-# The revisions of all releases, oldest first.
-releases=(98dff43 ae101f9 bf0b6357 39963ca5 a0e417b3 cf6bc774 bf940f9c 3b15a70b)
+# The revision of the last release, as in tests/support/last_release.rs.
+last_release=3b15a70b
 
 is_root() {
   [ "$(id -u)" -eq 0 ]
@@ -122,14 +122,9 @@ need_kubernetes() {
 # The repository. A machine without git is checked once git has been installed.
 
 need_history() {
-  local revision
   is_installed git || return 0
-  for revision in "${releases[@]}"; do
-    if ! git cat-file -e "$revision^{commit}"; then
-      problem "git cannot read the release $revision. Use a clone with the whole history: git fetch --unshallow"
-      return
-    fi
-  done
+  git cat-file -e "$last_release^{commit}" ||
+    problem "git cannot read the release $last_release. Use a clone with the whole history: git fetch --unshallow"
 }
 
 need_clean_work_tree() {

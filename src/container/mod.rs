@@ -46,7 +46,6 @@
 mod admin;
 mod api;
 mod controller;
-mod deprecated;
 mod dledger;
 mod error;
 mod founding;
@@ -92,17 +91,12 @@ use known_peers::{PeerDirectory, RunningServers};
 use shared::Shared;
 pub(crate) use tls::ContainerTls;
 
-#[doc(hidden)]
-pub use crate::cluster::registration;
 pub use api::{Addresses, Configuration, NotReady};
-#[expect(deprecated, reason = "the former names stay reachable")]
-pub use deprecated::{FolderError, check_folders, outside};
 pub use error::{Error, StartError, StoreDirError};
 pub(crate) use process::health::check_health;
 pub use process::host::{environment, host_env};
 pub(crate) use process::preflight::machine_warnings;
-pub(crate) use process::{Announcer, ProcessOptions, run_with_options};
-pub use process::{Exit, Outcome, run, run_to_end};
+pub(crate) use process::{Announcer, Outcome, ProcessOptions, run_with_options};
 pub use supervisor::Supervisor;
 pub use supervisor::status::{BrokerStatus, Serving, State};
 pub use supervisor::store_dirs::check_store_dirs;
@@ -151,7 +145,7 @@ impl Container {
     /// # Errors
     /// Returns [`StartError`] if the container itself cannot run; everything already started is then stopped. The
     /// failure of a broker is not an error.
-    #[cfg_attr(not(semver_checks), doc(hidden))]
+    #[doc(hidden)]
     pub async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container, StartError> {
         let env = Env { tasks: env.tasks.child(), ..env.clone() };
         let started = start(config, host_env, &env).await;
@@ -169,7 +163,7 @@ impl Container {
 
     /// Returns the supervisor, which manages the brokers.
     #[must_use]
-    #[cfg_attr(not(semver_checks), doc(hidden))]
+    #[doc(hidden)]
     pub fn supervisor(&self) -> &Supervisor {
         &self.supervisor
     }

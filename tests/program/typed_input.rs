@@ -51,9 +51,7 @@ fn errors_show_an_accepted_form() {
         check("c.toml", &format!("[[broker]]\nbrokerName = 'a'\n{line}\n")).expect(1, advice);
     }
     check("b.conf", "brokerName=a\nlistenPort=10911 # default").expect(1, "move it to a line of its own");
-    for option in ["--hosts", "--broker-counts"] {
-        run_with_file("unused", "", &format!("bench colocated {option} 1k")).expect(2, "such as 10000");
-    }
+    run_with_file("unused", "", "bench colocated --broker-counts 1k").expect(2, "such as 10000");
     for line in ["check\u{a0}--keys", "check –keys"] {
         run_with_file("unused", "", line).expect(2, "retype it");
     }

@@ -64,10 +64,3 @@ fn translations_have_the_commands_of_their_originals() {
     assert_same_commands("docs/getting-started/quick-start.md", "docs/zh/quick-start.md");
     assert_same_commands("docs/migration/from-java.md", "docs/zh/from-java.md");
 }
-
-#[test]
-fn pages_that_released_programs_name_exist() {
-    let pages = read("tests/fixtures/released-pages.txt");
-    let missing: Vec<&str> = pages.lines().filter(|page| !Path::new(page).exists()).collect();
-    assert_eq!(missing, [""; 0]);
-}

@@ -17,16 +17,15 @@ pub fn program() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     // The path must be absolute, because servers run in directories of their own.
     let named = || Some(std::path::absolute(std::env::var_os("UPGRADE_FROM")?).unwrap());
-    PROGRAM.get_or_init(|| named().unwrap_or_else(|| build(REVISION)))
+    PROGRAM.get_or_init(|| named().unwrap_or_else(build))
 }
 
-/// Returns a debug build of any earlier release.
-pub fn build(revision: &str) -> PathBuf {
-    let source = paths::target_tmp_dir().join(format!("release-{revision}"));
+fn build() -> PathBuf {
+    let source = paths::target_tmp_dir().join(format!("release-{REVISION}"));
     fs::create_dir_all(&source).unwrap();
     let archive = tempfile::NamedTempFile::new().unwrap();
     let run = |command: &mut Command| drop(Exited::run(command, b"").ok());
-    run(Command::new("git").args(["archive", revision, "-o"]).arg(archive.path()).current_dir(paths::repository()));
+    run(Command::new("git").args(["archive", REVISION, "-o"]).arg(archive.path()).current_dir(paths::repository()));
     // The files get the date of the commit, so Cargo finds an earlier build up to date.
     run(Command::new("tar").arg("-xf").arg(archive.path()).current_dir(&source));
     run(Command::new("cargo").args(["build", "--locked", "--target-dir", "target"]).current_dir(&source));

@@ -91,8 +91,8 @@ impl AdminClient {
         }
     }
 
-    /// Fails if the container at `container` is a host other than `name`. One that runs an ordinary file or a release
-    /// before 0.1.4 reports no name, and passes.
+    /// Fails if the container at `container` is a host other than `name`. One that runs an ordinary file reports no name,
+    /// and passes.
     #[doc(hidden)]
     pub async fn expect_host(&self, container: &str, name: &str) -> Result<(), Error> {
         let response = self.call_container(container, command(request::GET_BROKER_CONFIG, |_| ())).await?;
@@ -125,14 +125,12 @@ impl AdminClient {
         self.call_for_reload(container, command(own::GET_RELOAD, |ext| header.encode(ext))).await
     }
 
-    /// Returns what the container is doing, or `None` if it runs a release before 0.1.4.
+    /// Returns what the container is doing.
     #[doc(hidden)]
-    pub async fn host_state(&self, container: &str) -> Result<Option<HostState>, Error> {
-        let result = self.call_server("container", container, command(own::GET_HOST_STATE, |_| ())).await;
-        let response = none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result)?;
+    pub async fn host_state(&self, container: &str) -> Result<HostState, Error> {
+        let response = self.call_for_restart(container, command(own::GET_HOST_STATE, |_| ())).await?;
         // The parser for Java's JSON cannot read an enum with data.
-        let state = response.map(|response| serde_json::from_slice(&response.body.to_bytes())).transpose();
-        state.map_err(|error| malformed_response_error(&container, error))
+        serde_json::from_slice(&response.body.to_bytes()).map_err(|error| malformed_response_error(&container, error))
     }
 
     /// Fails unless the container would accept a restart.
@@ -187,22 +185,21 @@ impl AdminClient {
 
     async fn call_for_maintenance(&self, address: &str, command: Command) -> Result<Command, Error> {
         let result = self.call_server("container", address, command).await;
-        none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result)?.ok_or_else(|| {
-            Error::Invalid(format!("{address} is not a container's admin port, or runs Java or a release before 0.1.3"))
-        })
+        none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result)?
+            .ok_or_else(|| Error::Invalid(format!("{address} is not a container's admin port, or runs Java")))
     }
 
     async fn call_for_restart(&self, address: &str, command: Command) -> Result<Command, Error> {
         let result = self.call_server("container", address, command).await;
         none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result)?
-            .ok_or_else(|| Error::Invalid(format!("{address} runs a release before 0.1.4; upgrade it first")))
+            .ok_or_else(|| Error::Invalid(format!("{address} is not the admin port of an mqcontainer 0.1.5 or later")))
     }
 
     async fn call_for_reload(&self, address: &str, command: Command) -> Result<Reload, Error> {
         let result = self.call_server("container", address, command).await;
         let Some(response) = none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result)? else {
             return Err(Error::Invalid(format!(
-                "{address} cannot reload: it is not a container's admin port, or runs Java or a release before 0.1.2"
+                "{address} cannot reload: it is not a container's admin port, or runs Java"
             )));
         };
         decode_body(&address, &response)

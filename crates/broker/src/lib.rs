@@ -37,7 +37,6 @@
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 
 pub mod basics;
-mod deprecated;
 pub mod engine;
 pub mod features;
 pub mod handlers;
@@ -48,7 +47,6 @@ pub mod tables;
 mod testing;
 
 pub use basics::context::follower_id;
-pub use deprecated::*;
 pub use features::access::AccessContext;
 pub use features::ha::acting_master::escape::EscapeRequest;
 pub use features::ha::controller_mode::{ReplicaRole, ReplicaStatus};

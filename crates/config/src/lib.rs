@@ -41,7 +41,6 @@ mod conflict_index;
 mod controller;
 mod data_dirs;
 mod declarations;
-mod deprecated;
 mod diff;
 mod encoding;
 mod error;
@@ -104,8 +103,6 @@ pub use cluster_file::{
 #[doc(hidden)]
 pub use cluster_file::{DrillSite, promoted_file};
 pub use data_dirs::DefaultDataDir;
-#[expect(deprecated, reason = "the former names stay reachable")]
-pub use deprecated::{Outside, Place, STORE_FILES, text_of_properties};
 pub use diff::KeyChange;
 pub use encoding::{UTF8_BYTE_ORDER_MARK, decode as decode_text, decode_yaml_text};
 pub use error::{Error, Errors, PathCollision, SourceLocation, Warning, Warnings};

@@ -18,20 +18,6 @@ use super::raw::{RawEntry, RawValue};
 use super::values::{Entry, Value, Values};
 use super::{access, address_server, archive, likely_mistakes, secrets, security, variables};
 
-/// Java keys that an earlier release ignored, whatever their value was. A file that it accepted must still start.
-const FORMERLY_IGNORED_KEYS: [&str; 10] = [
-    "fetchNamesrvAddrByAddressServer",
-    "logicalDiskSpaceCleanForciblyThreshold",
-    "metricsExporterType",
-    "metricsPromExporterHost",
-    "metricsPromExporterPort",
-    "namesrvDomain",
-    "namesrvDomainSubgroup",
-    "replicasPerDiskPartition",
-    "rmqAddressServerDomain",
-    "rmqAddressServerSubGroup",
-];
-
 /// Errors and warnings collected while loading.
 #[derive(Default)]
 pub struct Diagnostics {
@@ -49,20 +35,9 @@ pub fn resolve<'a>(
     computed_default: impl Fn(&str, &Values) -> Option<Value>,
     diagnostics: &mut Diagnostics,
 ) -> Option<Values> {
-    let mut explicit_entries = select_implemented_entries(section, layers, diagnostics);
+    let explicit_entries = select_implemented_entries(section, layers, diagnostics);
     let errors_before = diagnostics.errors.0.len();
     let substitutions = Substitutions::new(section, &explicit_entries);
-    for key in FORMERLY_IGNORED_KEYS.into_iter().filter_map(|name| section.key(name)) {
-        let Some(entry) = explicit_entries.get(key.name).copied() else { continue };
-        if resolve_entry(key, Some(entry), &substitutions, location, section).is_err() {
-            explicit_entries.remove(key.name);
-            // A key without effect already has a warning that says so.
-            if key.idle.is_none() {
-                const WARNING: &str = "ignored, because the value is invalid; correct it or remove the key";
-                diagnostics.warnings.push(&entry.location, key.name, WARNING);
-            }
-        }
-    }
     let mut values =
         Values { section, location: location.clone(), entries: BTreeMap::new(), saved_for_restart: BTreeMap::new() };
     let (computed_keys, direct_keys): (Vec<_>, Vec<_>) = section

@@ -104,8 +104,6 @@ pub use systemd::{Notification, notify_systemd, systemd_watchdog_timeout};
 pub use tasks::{Computation, ComputePool, INLINE_ITEMS_MAX, Panicked, TaskKind, Tasks, let_others_run};
 pub use tasks::{ComputeQueue, CpuUsage, WaitingThreads, let_sockets_be_polled};
 pub use tls::TLS_FIRST_BYTE;
-#[expect(deprecated, reason = "the former names stay reachable")]
-pub use tls::{Certificate, CertificateError, Tls};
 pub use tls::{
     ClientAuth, HandshakeLimiter, KeyPassword, TlsAlgorithms, TlsClient, TlsClientOptions, TlsError, TlsFiles,
     TlsIdentity, TlsMode, TlsServer, TlsServerOptions,

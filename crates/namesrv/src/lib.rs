@@ -24,7 +24,6 @@
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 
 mod core;
-mod deprecated;
 mod duplicate_master;
 mod error;
 mod files;
@@ -36,8 +35,6 @@ mod service;
 mod settings;
 mod table;
 
-#[expect(deprecated, reason = "the former names stay reachable")]
-pub use deprecated::Numbers;
 pub use error::{Error, StartError};
 #[doc(hidden)]
 pub use refusals::Refusals;

@@ -14,9 +14,7 @@ const MOVED_IN_BROKER: [(&str, &str); 5] = [
 /// Joins directives (`target=level`) into a filter in which former targets select the code that they used to select.
 pub(super) fn with_current_targets<'a>(directives: impl Iterator<Item = &'a str>) -> String {
     let (mut in_broker, others): (Vec<&str>, Vec<&str>) = directives.partition(|text| text.starts_with(BROKER));
-    // The module had this name up to bf0b6357.
-    let mut current: Vec<String> =
-        others.iter().map(|text| text.replace("mqcontainer::dispatch", "mqcontainer::ports")).collect();
+    let mut current: Vec<String> = others.into_iter().map(str::to_owned).collect();
     let target_end = |directive: &str| directive.find(['[', '=']).unwrap_or(directive.len());
     // Two former targets can lead to the same module. The more specific one must come last to take precedence.
     in_broker.sort_by_key(|directive| target_end(directive));

@@ -338,7 +338,6 @@ mod tests {
         check("mqcontainer::store::log=warn,mqcontainer::store=debug,mqcontainer=trace", Level::INFO, false);
         check("warn,mqcontainer::container=debug", Level::DEBUG, false);
         check(TERMINAL_FILTER, Level::INFO, false);
-        assert!(parse_filter("mqcontainer::dispatch=debug").unwrap().would_enable("mqcontainer_ports", &Level::DEBUG));
         let error = parse_filter("info=store").unwrap_err().to_string();
         assert!(error.starts_with("log filter \"info=store\": "), "{error}");
     }

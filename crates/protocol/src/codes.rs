@@ -31,8 +31,6 @@ macro_rules! codes {
 /// mqcontainer's own request codes. They are far outside the ranges that Java uses, and Java responds to them with
 /// [`response::REQUEST_CODE_NOT_SUPPORTED`].
 pub mod own {
-    #[expect(deprecated, reason = "the former names stay reachable")]
-    pub use crate::deprecated::STEP_BACK;
 
     /// Long poll in which a slave reports the versions of its metadata tables. The master responds as soon as its own
     /// versions differ from the slave's (headers/slave.rs).
@@ -387,8 +385,6 @@ codes! {
 
 /// RocketMQ versions on which behaviour depends, as their ordinals in Java's `MQVersion` enum.
 pub mod version {
-    #[expect(deprecated, reason = "the former names stay reachable")]
-    pub use crate::deprecated::{OURS, V5_3_1};
 
     /// The version that mqcontainer announces: 5.5.0.
     pub const CURRENT: i32 = V5_5_0;

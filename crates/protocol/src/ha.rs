@@ -35,9 +35,6 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use super::ids::{BrokerId, PhysicalOffset};
 use super::raft::Term;
 
-#[expect(deprecated, reason = "the former names stay reachable")]
-pub use crate::deprecated::{Head, WELCOME_TERM_BYTES};
-
 /// The magic number that starts both handshakes. It is negative, so it cannot be the start of the offset that a Java
 /// slave sends first.
 pub const GREETING: i32 = i32::from_be_bytes([0x8D, b'Q', b'H', b'A']);

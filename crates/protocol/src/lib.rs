@@ -22,7 +22,6 @@ pub mod codes;
 pub mod command;
 #[doc(hidden)]
 pub mod delivery_limit;
-mod deprecated;
 #[doc(hidden)]
 pub mod dledger_entry;
 pub mod filter;

@@ -3,9 +3,6 @@
 //! A lite topic is a lightweight topic under a configured parent topic. It is stored as a light message queue (LMQ),
 //! whose name is called the queue name here.
 
-#[expect(deprecated, reason = "the former names stay reachable")]
-pub use crate::deprecated::topic_of;
-
 const PREFIX: &str = "%LMQ%$";
 
 /// Returns the queue name of a lite topic. With an empty `name`, returns the prefix of all queues of `parent`.

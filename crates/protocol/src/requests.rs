@@ -10,9 +10,6 @@
 use super::codes::own;
 use super::codes::request::*;
 
-#[expect(deprecated, reason = "the former names stay reachable")]
-pub use crate::deprecated::{Needs, Terms};
-
 /// The kind of server port on which a request arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {

@@ -1,9 +1,6 @@
 //! Bit flags of messages, pull requests, topics and permissions (Java: `MessageSysFlag`, `PullSysFlag`, `TopicSysFlag`,
 //! `PermName`). The top-level constants are the bits of a message's `sysFlag`.
 
-#[expect(deprecated, reason = "released items stay reachable")]
-pub use crate::deprecated::{INNER_BATCH, NEED_UNWRAP};
-
 /// The body is compressed.
 pub const COMPRESSED: i32 = 0x1;
 /// The message has several tags.
@@ -39,8 +36,6 @@ pub fn with_transaction(sys_flag: i32, transaction: i32) -> i32 {
 
 /// Bits of a pull's `sysFlag`.
 pub mod pull {
-    #[expect(deprecated, reason = "released items stay reachable")]
-    pub use crate::deprecated::{CLASS_FILTER, LITE_PULL};
 
     /// The broker must commit the request's `commitOffset`.
     pub const COMMIT_OFFSET: i32 = 0x1;

@@ -3,9 +3,6 @@
 //! The topic table is a broker's list of configured topics (`topics.json`). mqcontainer stores some internal records
 //! under topics that are not in that table.
 
-#[expect(deprecated, reason = "released items stay reachable")]
-pub use crate::deprecated::LOGICAL_BROKER_PREFIX;
-
 /// Maximum length of a topic name.
 pub const TOPIC_LENGTH_MAX: usize = 127;
 /// Maximum length of a group name, which leaves space for the prefix of its retry topic.

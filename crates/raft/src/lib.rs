@@ -88,8 +88,8 @@ pub use hard_state::{format_marks, parse_marks};
 pub use leader::Progress;
 pub use log_loss::SuspectedLogLoss;
 pub use mqcontainer_protocol::raft::{
-    ChangeRefused, Envelope, Gossip, HighWaterMark, HighWaterMarks, LogEnd, MEMBERS_MAX, MemberChange, MemberId,
-    Membership, MembershipId, Message, Term,
+    ChangeRefused, Gossip, HighWaterMark, HighWaterMarks, LogEnd, MEMBERS_MAX, MemberChange, MemberId, Membership,
+    MembershipId, Message, Term,
 };
 pub use placement::Placement;
 pub use transfer::TransferRefused;

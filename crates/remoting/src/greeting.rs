@@ -35,22 +35,13 @@ impl fmt::Debug for dyn Greeter {
     }
 }
 
-/// The TLS settings that [`handshake`] accepts.
-pub trait PortTls {
-    /// Returns which clients the port admits, and the server that performs their handshakes.
-    fn into_mode_and_server(self) -> (TlsMode, TlsServer);
-}
-
-impl PortTls for (TlsMode, &TlsServer) {
-    fn into_mode_and_server(self) -> (TlsMode, TlsServer) {
-        (self.0, self.1.clone())
-    }
-}
-
 /// Consumes the PROXY header of a new connection, if it has one and `Limits::proxy_protocol` allows it. Then performs
 /// the TLS handshake, if the connection uses TLS. Returns `None` on failure or timeout.
-pub async fn handshake(mut stream: Stream, tls: impl PortTls, transport: &Transport) -> Option<Stream> {
-    let (mode, tls) = tls.into_mode_and_server();
+pub async fn handshake(
+    mut stream: Stream,
+    (mode, tls): (TlsMode, &TlsServer),
+    transport: &Transport,
+) -> Option<Stream> {
     let (remote, limits) = (stream.remote(), transport.limits());
     let steps = async {
         if limits.proxy_protocol {

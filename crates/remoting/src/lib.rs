@@ -47,7 +47,6 @@ mod client;
 mod command_size;
 mod connection;
 mod counters;
-mod deprecated;
 mod driver;
 mod greeting;
 mod hedged;
@@ -72,9 +71,7 @@ pub use client::Client;
 pub use connection::{Connection, ConnectionId};
 pub use connection::{OutboundCharge, PushFilter, ReadPermit};
 pub use counters::{CloseReason, Counters};
-#[expect(deprecated, reason = "the former names stay reachable")]
-pub use deprecated::{Left, Unbuilt, Unsent};
-pub use greeting::{Greeter, PortTls, handshake};
+pub use greeting::{Greeter, handshake};
 pub use hedged::HedgedCalls;
 pub use limits::Limits;
 pub use listener::{BACKLOG, Listener, bind};

@@ -1,10 +1,10 @@
 //! The actor of the transport between members of DLedger groups. All Raft messages, member lists and notifications of
 //! stopped members pass through this one task, which keeps them in order.
 //!
-//! A member is one broker of a DLedger group. An envelope is a Raft message with its group, sender and recipient. A
+//! A member is one broker of a DLedger group. A parcel is a Raft message with its group, sender and recipient. A
 //! stream is the connection between two containers (processes that host brokers). It begins with a greeting, which
 //! identifies the sending container. After that, a roster lists the members that the container hosts, and batches of
-//! envelopes follow, which the actor handles as `Parcel`s. `TransportPlan` makes the routing and dialing decisions, and
+//! parcels follow. `TransportPlan` makes the routing and dialing decisions, and
 //! the actor carries them out.
 
 use std::collections::BTreeMap;
@@ -22,13 +22,13 @@ use mqcontainer_replication::link::security::LinkSecurity;
 use tokio::sync::{Notify, watch};
 
 use super::plan::{Action, ContainerId, DialError, NextHop, StreamId, TransportPlan};
-use super::stream::{self, RemoteGreeting, StreamTask};
-use super::{Counters, ENVELOPES_WAITING_MAX, GroupMemberKey, MemberSink};
+use super::stream::{self, StreamTask};
+use super::{Counters, GroupMemberKey, MemberSink, PARCELS_WAITING_MAX};
 
-/// Maximum number of envelopes queued for one stream; further ones are dropped.
-const QUEUED_ENVELOPES_MAX: usize = 1_024;
+/// Maximum number of parcels queued for one stream; further ones are dropped.
+const QUEUED_PARCELS_MAX: usize = 1_024;
 
-/// Maximum number of envelopes from local brokers that the actor takes in one batch.
+/// Maximum number of parcels from local brokers that the actor takes in one batch.
 pub(super) const BATCH_MAX: usize = 256;
 
 /// How long a heartbeat or its response waits for those of other groups, which are sent on the same tick.
@@ -40,18 +40,18 @@ pub(super) enum Event {
     PeersChanged { group_member: GroupMemberKey, peers: Vec<Peer> },
     MemberStopped { group_member: GroupMemberKey },
     // In `Accepted` the other container opened the stream, and in `Dialed` this container did.
-    Accepted { remote: RemoteGreeting, stream: Stream },
-    Dialed { address: String, remote: RemoteGreeting, stream: Stream },
+    Accepted { remote: ContainerId, stream: Stream },
+    Dialed { address: String, remote: ContainerId, stream: Stream },
     DialFailed { address: String, failure: DialError },
     Roster { stream: StreamId, roster: Roster },
     Parcels { stream: StreamId, parcels: Vec<Parcel> },
     Closed { stream: StreamId },
 }
 
-/// The outgoing envelopes of one stream.
+/// The outgoing parcels of one stream.
 struct Outbox {
     queue: Sender<Parcel>,
-    /// The stream's share of the batch that is being routed. If it were queued between the other streams' envelopes,
+    /// The stream's share of the batch that is being routed. If it were queued between the other streams' parcels,
     /// another thread would take over the stream's task and write them one by one.
     routed: Vec<Parcel>,
 }
@@ -62,14 +62,14 @@ pub(super) struct TransportActor {
     plan: TransportPlan,
     /// The members in this process, each with the sink that receives its messages.
     members: BTreeMap<GroupMemberKey, Arc<dyn MemberSink>>,
-    /// The outgoing envelopes of each open stream.
+    /// The outgoing parcels of each open stream.
     streams: BTreeMap<StreamId, Outbox>,
     /// Publishes the list of this container's members to the tasks of the streams.
     roster: watch::Sender<Arc<Roster>>,
-    /// The envelopes that the members in this process send.
-    envelopes: Receiver<Parcel>,
-    /// Envelopes that wait to be routed together. Between two inputs, there are fewer than `BATCH_MAX`. While any wait,
-    /// later ones stay in `envelopes`, so that the heartbeat of each group does not wake this task.
+    /// The parcels that the members in this process send.
+    parcels: Receiver<Parcel>,
+    /// Parcels that wait to be routed together. Between two inputs, there are fewer than `BATCH_MAX`. While any wait,
+    /// later ones stay in `parcels`, so that the heartbeat of each group does not wake this task.
     batch: Vec<Parcel>,
     /// Ends that wait.
     flush: Arc<Notify>,
@@ -84,7 +84,7 @@ impl TransportActor {
     pub(super) fn start(
         env: &Env,
         security: &LinkSecurity,
-        (envelopes, event_receiver): (Receiver<Parcel>, Receiver<Event>),
+        (parcels, event_receiver): (Receiver<Parcel>, Receiver<Event>),
         events: Sender<Event>,
         flush: Arc<Notify>,
         counters: Arc<Counters>,
@@ -97,7 +97,7 @@ impl TransportActor {
             members: BTreeMap::new(),
             streams: BTreeMap::new(),
             roster: watch::Sender::new(Arc::default()),
-            envelopes,
+            parcels,
             batch: Vec::new(),
             flush,
             event_receiver,
@@ -123,8 +123,8 @@ impl TransportActor {
                     Some(event) => self.handle(event),
                     None => return,
                 },
-                envelope_count = self.envelopes.recv_many(&mut self.batch, BATCH_MAX), if waiting_count == 0 => {
-                    if envelope_count == 0 {
+                parcel_count = self.parcels.recv_many(&mut self.batch, BATCH_MAX), if waiting_count == 0 => {
+                    if parcel_count == 0 {
                         return;
                     }
                     let may_grow = self.members.len() > 1 && self.batch.len() < BATCH_MAX;
@@ -155,19 +155,19 @@ impl TransportActor {
             }
             Event::PeersChanged { group_member, peers } => self.plan.update_peers(&group_member, peers, now),
             Event::MemberStopped { group_member } => {
-                // Route the member's last envelopes before its peers learn that it has stopped.
-                self.route_with_queued(ENVELOPES_WAITING_MAX);
+                // Route the member's last parcels before its peers learn that it has stopped.
+                self.route_with_queued(PARCELS_WAITING_MAX);
                 self.members.remove(&group_member);
                 self.plan.remove_member(&group_member, now, &mut actions);
                 self.publish_roster();
             }
             Event::Accepted { remote, stream } => {
-                let stream_id = self.plan.on_stream_opened(remote.container, None, now, &mut actions);
-                self.start_stream_task(stream_id, stream, remote, Some(Greeting { container: self.container_id.0 }));
+                let stream_id = self.plan.on_stream_opened(remote, None, now, &mut actions);
+                self.start_stream_task(stream_id, stream, Some(Greeting { container: self.container_id.0 }));
             }
             Event::Dialed { address, remote, stream } => {
-                let stream_id = self.plan.on_stream_opened(remote.container, Some(&address), now, &mut actions);
-                self.start_stream_task(stream_id, stream, remote, None);
+                let stream_id = self.plan.on_stream_opened(remote, Some(&address), now, &mut actions);
+                self.start_stream_task(stream_id, stream, None);
             }
             Event::DialFailed { address, failure } => self.plan.on_dial_failed(&address, failure, now, &mut actions),
             Event::Roster { stream, roster } => self.plan.apply_roster(stream, roster, now, &mut actions),
@@ -184,28 +184,28 @@ impl TransportActor {
         self.execute(actions);
     }
 
-    /// Routes the batch, and up to `limit` envelopes that are queued behind it.
+    /// Routes the batch, and up to `limit` parcels that are queued behind it.
     fn route_with_queued(&mut self, limit: usize) {
-        let queued = std::iter::from_fn(|| self.envelopes.try_recv().ok());
+        let queued = std::iter::from_fn(|| self.parcels.try_recv().ok());
         self.batch.extend(queued.take(limit));
         self.route_batch();
     }
 
     fn route_batch(&mut self) {
         let mut batch = std::mem::take(&mut self.batch);
-        batch.drain(..).for_each(|envelope| self.route_outgoing(envelope));
+        batch.drain(..).for_each(|parcel| self.route_outgoing(parcel));
         self.batch = batch;
         for Outbox { queue, routed } in self.streams.values_mut() {
-            for envelope in routed.drain(..) {
-                let is_queued = queue.try_send(envelope).is_ok();
+            for parcel in routed.drain(..) {
+                let is_queued = queue.try_send(parcel).is_ok();
                 Counters::add(if is_queued { &self.counters.sent } else { &self.counters.dropped }, 1);
             }
         }
     }
 
-    /// Delivers an envelope sent by a member of this process, or adds it to the outbox of its stream.
-    fn route_outgoing(&mut self, envelope: Parcel) {
-        let Parcel { group, from, to, content } = &envelope;
+    /// Delivers a parcel sent by a member of this process, or adds it to the outbox of its stream.
+    fn route_outgoing(&mut self, parcel: Parcel) {
+        let Parcel { group, from, to, content } = &parcel;
         let member_of_group = |member| GroupMemberKey { group: Arc::clone(group), member };
         let (sender, recipient) = (member_of_group(*from), member_of_group(*to));
         let next_hop = if self.members.contains_key(&sender) { self.plan.next_hop(&recipient) } else { NextHop::None };
@@ -217,7 +217,7 @@ impl TransportActor {
                 &self.counters.delivered
             }
             NextHop::Stream(stream) => match self.streams.get_mut(&stream) {
-                Some(outbox) => return outbox.routed.push(envelope),
+                Some(outbox) => return outbox.routed.push(parcel),
                 None => &self.counters.dropped,
             },
             NextHop::Local | NextHop::None => &self.counters.dropped,
@@ -225,7 +225,7 @@ impl TransportActor {
         Counters::add(counter, 1);
     }
 
-    /// Delivers an envelope received from another container.
+    /// Delivers a parcel received from another container.
     fn deliver_incoming(&mut self, stream: StreamId, Parcel { group, from, to, content }: Parcel, now: Duration) {
         let (sender, recipient) =
             (GroupMemberKey { group: Arc::clone(&group), member: from }, GroupMemberKey { group, member: to });
@@ -244,7 +244,7 @@ impl TransportActor {
         }
     }
 
-    /// Tells `sender`, whose envelope for `recipient` was dropped, if the reason is that another process has its id.
+    /// Tells `sender`, whose parcel for `recipient` was dropped, if the reason is that another process has its id.
     fn refuse_if_duplicate(&mut self, stream: StreamId, sender: GroupMemberKey, recipient: MemberId, now: Duration) {
         let Some(refusal_count) = self.plan.refuse_duplicate(stream, &sender, now) else { return };
         if refusal_count == 1 {
@@ -252,7 +252,7 @@ impl TransportActor {
         }
         if let Some(Outbox { queue, .. }) = self.streams.get(&stream) {
             let refusal = Parcel { group: sender.group, from: recipient, to: sender.member, content: Content::Refusal };
-            // The sender's next envelope is refused again.
+            // The sender's next parcel is refused again.
             let _send_result = queue.try_send(refusal);
         }
     }
@@ -261,7 +261,7 @@ impl TransportActor {
         for action in actions {
             match action {
                 Action::Dial { address } => self.dial(address),
-                // Dropping the envelope sender ends the stream's task.
+                // Dropping the parcel sender ends the stream's task.
                 Action::Close { stream } => drop(self.streams.remove(&stream)),
                 Action::NotifyStopped { to, member } => {
                     if let Some(recipient) = self.members.get(&to) {
@@ -293,27 +293,13 @@ impl TransportActor {
 
     /// Starts the task of a connection that `TransportPlan` accepted. If `id` is `None`, `TransportPlan` refused the
     /// connection, and it is closed. `greeting` is sent first on a connection that the other side dialed.
-    fn start_stream_task(
-        &mut self,
-        id: Option<StreamId>,
-        stream: Stream,
-        remote: RemoteGreeting,
-        greeting: Option<Greeting>,
-    ) {
+    fn start_stream_task(&mut self, id: Option<StreamId>, stream: Stream, greeting: Option<Greeting>) {
         let Some(id) = id else { return };
-        let (queue, envelopes) = mailbox::bounded(QUEUED_ENVELOPES_MAX);
+        let (queue, parcels) = mailbox::bounded(QUEUED_PARCELS_MAX);
         self.streams.insert(id, Outbox { queue, routed: Vec::new() });
         let roster = self.roster.subscribe();
-        let stream_task = StreamTask {
-            id,
-            greeting,
-            envelopes,
-            accepts_parcels: remote.accepts_parcels,
-            accepts_preferences: remote.accepts_preferences,
-            roster,
-            events: self.events.clone(),
-            security: self.security.clone(),
-        };
+        let stream_task =
+            StreamTask { id, greeting, parcels, roster, events: self.events.clone(), security: self.security.clone() };
         let tasks = self.env.tasks.clone();
         let task = async move {
             tokio::select! {
@@ -333,9 +319,9 @@ impl TransportActor {
     }
 }
 
-pub(super) fn is_periodic(envelope: &Parcel) -> bool {
+pub(super) fn is_periodic(parcel: &Parcel) -> bool {
     matches!(
-        envelope.content,
+        parcel.content,
         Content::Message { message: Message::Heartbeat { .. } | Message::HeartbeatAnswer { .. }, .. }
     )
 }

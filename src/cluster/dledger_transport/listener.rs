@@ -17,7 +17,7 @@ use tokio::io::AsyncReadExt;
 
 use super::HandoffSender;
 use super::actor::Event;
-use super::stream::RemoteGreeting;
+use super::plan::ContainerId;
 
 /// Time limit for a new connection to send its first bytes. It must exceed 5 s, because a Java slave waits that long
 /// before it sends anything.
@@ -78,7 +78,7 @@ impl MemberListener {
     }
 
     /// Passes a container stream (`remote` is `Some`) to the transport, and a replication connection to the broker.
-    async fn forward(&self, (stream, remote): (Stream, Option<RemoteGreeting>)) {
+    async fn forward(&self, (stream, remote): (Stream, Option<ContainerId>)) {
         match remote {
             Some(remote) => {
                 // An error means that the process is ending.
@@ -97,7 +97,7 @@ impl MemberListener {
 /// Identifies a connection's kind and checks that the peer may open it. For a container stream, consumes the greeting
 /// and returns it too. For a replication connection, leaves all bytes of the replication protocol
 /// unread.
-async fn classify(stream: Stream, security: &LinkSecurity) -> io::Result<(Stream, Option<RemoteGreeting>)> {
+async fn classify(stream: Stream, security: &LinkSecurity) -> io::Result<(Stream, Option<ContainerId>)> {
     let mut connection = security.accept(stream).await?;
     let mut first_bytes = [0; 4];
     loop {
@@ -117,7 +117,6 @@ async fn classify(stream: Stream, security: &LinkSecurity) -> io::Result<(Stream
     if let Some(id) = security.cluster_id().filter(|_| Greeting::offers_cluster_id(&greeting)) {
         cluster_id::compare(&mut stream, id).await?;
     }
-    let greeting =
-        RemoteGreeting::decode(&greeting).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-    Ok((stream, Some(greeting)))
+    let greeting = Greeting::decode(&greeting).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    Ok((stream, Some(ContainerId(greeting.container))))
 }

@@ -1,14 +1,14 @@
 //! Message transport between members (brokers) of DLedger groups. Delivery is direct within a container. Between two
-//! containers, one connection, called a stream, carries all groups. An envelope is a Raft message with its group,
-//! sender and recipient. It travels as a `Parcel`, which adds gossip, except to release 0.1.0.
+//! containers, one connection, called a stream, carries all groups. A parcel is a Raft message with its group,
+//! sender, recipient and gossip.
 //! The actor is the transport's own task, and `plan.rs` holds its decision logic.
 //!
 //! ```text
-//!  broker --Envelope--\                                     /--> broker of this process (deliver, on_peer_stopped)
-//!  broker --Envelope---+--> actor: plan (pure) routes it --+
+//!  broker --Parcel----\                                     /--> broker of this process (deliver, on_peer_stopped)
+//!  broker --Parcel-----+--> actor: plan (pure) routes it --+
 //!                                                           \--> stream (writer) --> other container
 //!  a member's port --connection--> greeting --\
-//!  dial -------------------------> greeting ---+--> stream (reader): roster, envelopes, closed --> actor
+//!  dial -------------------------> greeting ---+--> stream (reader): roster, parcels, closed --> actor
 //! ```
 //!
 //! - A stream begins with a greeting that identifies the container's process, followed by a roster (the list of its
@@ -22,12 +22,12 @@
 //!   or when its stream was closed and its port refuses connections. Only then are its peers notified
 //!   ([`MemberSink::on_peer_stopped`]), after all its messages have been delivered.
 //! - If two connected containers list the same member, the one that listed it first keeps it for as long as it is
-//!   connected. The other's envelopes are dropped, and it is told why once the first has proved to be alive.
+//!   connected. The other's parcels are dropped, and it is told why once the first has proved to be alive.
 //! - Heartbeats and their responses linger briefly, so that one write carries those of many groups. They do not wake the
-//!   actor meanwhile. Any other envelope ends the wait.
-//! - Envelopes are dropped when a queue is full or no route is known. This is safe because Raft retransmits.
+//!   actor meanwhile. Any other parcel ends the wait.
+//! - Parcels are dropped when a queue is full or no route is known. This is safe because Raft retransmits.
 //!
-//! Invariants: one task makes all decisions, which preserves order. An envelope is accepted only from a container whose
+//! Invariants: one task makes all decisions, which preserves order. A parcel is accepted only from a container whose
 //! roster lists the sender, and only for a local member that has the sender as a peer. All network input is bounded
 //! (frames, rosters, streams), and a protocol violation closes only that connection. A stream that is silent for two
 //! seconds is closed. This module is independent of Raft's terms, votes and logs.
@@ -57,8 +57,8 @@ use super::subscribers::{Subscribers, Subscription};
 use actor::{BATCH_MAX, Event, TransportActor, is_periodic};
 use listener::MemberListener;
 
-/// Maximum number of envelopes queued for the actor; a broker drops its envelope when the queue is full.
-const ENVELOPES_WAITING_MAX: usize = 4_096;
+/// Maximum number of parcels queued for the actor; a broker drops its parcel when the queue is full.
+const PARCELS_WAITING_MAX: usize = 4_096;
 
 /// Maximum number of stream and member events queued for the actor; senders wait when the queue is full.
 const EVENTS_WAITING_MAX: usize = 256;
@@ -100,11 +100,11 @@ pub(crate) struct GroupMemberKey {
 pub(crate) struct Counters {
     /// Streams currently open to other containers.
     pub(crate) streams: AtomicU64,
-    /// Envelopes delivered to members of this process, whether the sender is local or in another container.
+    /// Parcels delivered to members of this process, whether the sender is local or in another container.
     pub(crate) delivered: AtomicU64,
-    /// Envelopes queued for sending to other containers.
+    /// Parcels queued for sending to other containers.
     pub(crate) sent: AtomicU64,
-    /// Envelopes dropped because of a missing route, a full queue or an invalid sender.
+    /// Parcels dropped because of a missing route, a full queue or an invalid sender.
     pub(crate) dropped: AtomicU64,
 }
 
@@ -114,8 +114,8 @@ type LocalLinks = BTreeMap<Arc<str>, BTreeMap<MemberId, LocalLink>>;
 /// Handle to the transport of one container; clones share the same transport.
 #[derive(Clone)]
 pub(crate) struct DledgerTransport {
-    envelope_sender: Sender<Parcel>,
-    /// Makes the actor route the queued envelopes at once.
+    parcel_sender: Sender<Parcel>,
+    /// Makes the actor route the queued parcels at once.
     flush: Arc<Notify>,
     events: Sender<Event>,
     local_links: Arc<Mutex<LocalLinks>>,
@@ -128,7 +128,7 @@ pub(crate) struct DledgerTransport {
 impl DledgerTransport {
     /// Starts a transport without members; it is idle until the first member registers.
     pub(crate) fn start(env: &Env, security: &LinkSecurity) -> DledgerTransport {
-        let (envelopes, envelope_receiver) = mailbox::bounded(ENVELOPES_WAITING_MAX);
+        let (parcels, parcel_receiver) = mailbox::bounded(PARCELS_WAITING_MAX);
         let (events, event_receiver) = mailbox::bounded(EVENTS_WAITING_MAX);
         let env = Env { tasks: env.tasks.child().urgent(), ..env.clone() };
         let counters = Arc::new(Counters::default());
@@ -136,13 +136,13 @@ impl DledgerTransport {
         TransportActor::start(
             &env,
             security,
-            (envelope_receiver, event_receiver),
+            (parcel_receiver, event_receiver),
             events.clone(),
             Arc::clone(&flush),
             Arc::clone(&counters),
         );
         DledgerTransport {
-            envelope_sender: envelopes,
+            parcel_sender: parcels,
             flush,
             events,
             local_links: Arc::default(),
@@ -153,12 +153,12 @@ impl DledgerTransport {
         }
     }
 
-    /// Returns the sender for brokers' outgoing envelopes.
-    pub(crate) fn envelope_sender(&self) -> RaftSender {
-        let (queue, flush) = (self.envelope_sender.clone(), Arc::clone(&self.flush));
-        Arc::new(move |envelope: Parcel| {
-            let may_linger = is_periodic(&envelope) && queue.max_capacity() - queue.capacity() < BATCH_MAX;
-            let is_queued = queue.try_send(envelope).is_ok();
+    /// Returns the sender for brokers' outgoing parcels.
+    pub(crate) fn parcel_sender(&self) -> RaftSender {
+        let (queue, flush) = (self.parcel_sender.clone(), Arc::clone(&self.flush));
+        Arc::new(move |parcel: Parcel| {
+            let may_linger = is_periodic(&parcel) && queue.max_capacity() - queue.capacity() < BATCH_MAX;
+            let is_queued = queue.try_send(parcel).is_ok();
             if !may_linger {
                 flush.notify_one();
             }
@@ -235,7 +235,7 @@ impl DledgerTransport {
         others
     }
 
-    /// Closes all streams; later envelopes are dropped.
+    /// Closes all streams; later parcels are dropped.
     pub(crate) async fn stop(&self) {
         self.tasks.cancel();
         self.tasks.ended().await;

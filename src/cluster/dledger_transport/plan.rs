@@ -2,7 +2,7 @@
 //! schedule, and the choice between duplicate streams.
 //!
 //! A stream is the connection between two containers. It carries rosters (the list of members that the sending
-//! container hosts) and envelopes (Raft messages with their group, sender and recipient). A roster gives each member an
+//! container hosts) and parcels (Raft messages with their group, sender and recipient). A roster gives each member an
 //! incarnation, a number that changes whenever the member restarts. Times are `Duration`s on the monotonic clock.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +49,7 @@ pub(super) enum Action {
     NotifyStopped { to: GroupMemberKey, member: MemberId },
 }
 
-/// Where an envelope goes.
+/// Where a parcel goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NextHop {
     /// To a member of this process.
@@ -335,7 +335,7 @@ impl TransportPlan {
                 .is_some_and(|local_member| local_member.peers.iter().any(|peer| peer.member == from.0))
     }
 
-    /// Returns whether `stream` leads to the container that hosts `from`. Envelopes of `from` are accepted only on that
+    /// Returns whether `stream` leads to the container that hosts `from`. Parcels of `from` are accepted only on that
     /// stream.
     pub(super) fn is_stream_of(&self, stream: StreamId, from: &GroupMemberKey) -> bool {
         self.stream_of(from) == Some(stream)

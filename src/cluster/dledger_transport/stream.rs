@@ -2,7 +2,7 @@
 //! writes it.
 //!
 //! Each side sends a greeting with its container id, then a roster (the list of group members that it hosts), then
-//! envelopes (Raft messages with their group, sender and recipient). `env::Stream` is the underlying socket.
+//! parcels (Raft messages with their group, sender and recipient). `env::Stream` is the underlying socket.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use bytes::{Buf, BytesMut};
 use mqcontainer_env::mailbox::{Receiver, Sender};
 use mqcontainer_env::{ReadHalf, Stream, WriteHalf};
 use mqcontainer_protocol::raft::{
-    ENVELOPES_MAX, EnvelopeError, Frame, GREETING_BYTES, Greeting, Parcel, Roster, encode_frame, frame_length,
+    Frame, FramingError, GREETING_BYTES, Greeting, KEEPALIVE, PARCELS_MAX, Parcel, Roster, frame_length,
 };
 use mqcontainer_replication::link::cluster_id;
 use mqcontainer_replication::link::security::{LinkKind, LinkSecurity};
@@ -48,36 +48,15 @@ enum CloseCause {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
-    Frame(#[from] EnvelopeError),
+    Frame(#[from] FramingError),
 }
 
-/// What another container has stated in its greeting.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct RemoteGreeting {
-    pub(super) container: ContainerId,
-    /// False for release 0.1.0, which decodes only envelopes.
-    pub(super) accepts_parcels: bool,
-    /// Whether parcels may name preferred leaders, which releases before 0.1.3 cannot decode.
-    pub(super) accepts_preferences: bool,
-}
-
-impl RemoteGreeting {
-    pub(super) fn decode(bytes: &[u8; GREETING_BYTES]) -> Result<RemoteGreeting, EnvelopeError> {
-        let container = ContainerId(Greeting::decode(bytes)?.container);
-        Ok(RemoteGreeting {
-            container,
-            accepts_parcels: Greeting::accepts_parcels(bytes),
-            accepts_preferences: Greeting::accepts_preferences(bytes),
-        })
-    }
-}
-
-/// Connects to a member's port and exchanges greetings. Returns the other container's greeting and the connection.
+/// Connects to a member's port and exchanges greetings. Returns the other container's id and the connection.
 pub(super) async fn dial(
     address: &str,
     container_id: ContainerId,
     security: &LinkSecurity,
-) -> Result<(RemoteGreeting, Stream), DialError> {
+) -> Result<(ContainerId, Stream), DialError> {
     let connected = tokio::time::timeout(HANDSHAKE_TIMEOUT, Stream::connect(address)).await;
     let to_dial_error = |error: io::Error| match error.kind() {
         io::ErrorKind::ConnectionRefused => DialError::Refused,
@@ -103,8 +82,8 @@ async fn exchange_greetings(
     stream: &mut Stream,
     container_id: ContainerId,
     security: &LinkSecurity,
-) -> io::Result<RemoteGreeting> {
-    let mut greeting = Greeting { container: container_id.0 }.encode_accepting_parcels();
+) -> io::Result<ContainerId> {
+    let mut greeting = Greeting { container: container_id.0 }.encode();
     if security.cluster_id().is_some() {
         Greeting::offer_cluster_id(&mut greeting);
     }
@@ -114,7 +93,7 @@ async fn exchange_greetings(
     }
     let mut response = [0; GREETING_BYTES];
     stream.read_exact(&mut response).await?;
-    RemoteGreeting::decode(&response).map_err(io::Error::other)
+    Ok(ContainerId(Greeting::decode(&response).map_err(io::Error::other)?.container))
 }
 
 /// The state of the task that serves one stream to another container.
@@ -122,12 +101,8 @@ pub(super) struct StreamTask {
     pub(super) id: StreamId,
     /// The greeting to send first, if the other side dialed.
     pub(super) greeting: Option<Greeting>,
-    /// Outgoing envelopes. The stream ends when the sending half of this channel is dropped.
-    pub(super) envelopes: Receiver<Parcel>,
-    /// Whether the other container accepts parcels.
-    pub(super) accepts_parcels: bool,
-    /// Whether parcels may name preferred leaders, which releases before 0.1.3 cannot decode.
-    pub(super) accepts_preferences: bool,
+    /// Outgoing parcels. The stream ends when the sending half of this channel is dropped.
+    pub(super) parcels: Receiver<Parcel>,
     /// This container's current roster, which is sent at the start and after each change.
     pub(super) roster: watch::Receiver<Arc<Roster>>,
     pub(super) events: Sender<Event>,
@@ -139,11 +114,10 @@ impl StreamTask {
     pub(super) async fn run(self, stream: Stream) {
         let remote = stream.remote();
         let (reader, writer) = stream.into_split();
-        let StreamTask { id, greeting, envelopes, accepts_parcels, accepts_preferences, roster, events, security } =
-            self;
+        let StreamTask { id, greeting, parcels, roster, events, security } = self;
         let result = tokio::select! {
             result = read_frames(reader, id, &events) => result,
-            result = write_frames(writer, greeting, envelopes, accepts_parcels, accepts_preferences, roster) => result,
+            result = write_frames(writer, greeting, parcels, roster) => result,
             () = security.revoked(remote) => Err(CloseCause::Unwanted),
         };
         let Err(reason) = result;
@@ -167,16 +141,15 @@ async fn read_frames(
     let mut has_roster = false;
     loop {
         while let Some(length) = frame_length(&buffer)?.filter(|length| buffer.len() >= *length) {
-            let event = decode_event(stream, &buffer[..length])?;
+            let frame = Frame::decode(&buffer[..length])?;
             buffer.advance(length);
-            has_roster |= matches!(event, Event::Roster { .. });
-            if !has_roster {
-                return Err(CloseCause::NoRoster);
-            }
-            // An empty batch is only a keepalive.
-            if matches!(&event, Event::Parcels { parcels, .. } if parcels.is_empty()) {
-                continue;
-            }
+            has_roster |= matches!(frame, Frame::Roster(_));
+            let event = match frame {
+                _ if !has_roster => return Err(CloseCause::NoRoster),
+                Frame::KeepAlive => continue,
+                Frame::Roster(roster) => Event::Roster { stream, roster },
+                Frame::Parcels(parcels) => Event::Parcels { stream, parcels },
+            };
             events.send(event).await.map_err(|_| CloseCause::Unwanted)?;
         }
         // Grow the buffer with the data received, never by the untrusted length that a frame announces.
@@ -190,40 +163,14 @@ async fn read_frames(
     }
 }
 
-/// Decodes one complete frame that has arrived on `stream`.
-fn decode_event(stream: StreamId, frame: &[u8]) -> Result<Event, EnvelopeError> {
-    if let Some(parcels) = Parcel::decode_frame(frame)? {
-        return Ok(Event::Parcels { stream, parcels });
-    }
-    Ok(match Frame::decode(frame)? {
-        Frame::Roster(roster) => Event::Roster { stream, roster },
-        Frame::Letters(envelopes) => {
-            Event::Parcels { stream, parcels: envelopes.into_iter().map(Parcel::from).collect() }
-        }
-    })
-}
-
-/// Appends the messages of `parcels` in the frames of release 0.1.0.
-fn encode_as_envelopes(parcels: Vec<Parcel>, out: &mut Vec<u8>) {
-    let mut envelopes = Vec::from_iter(parcels.into_iter().filter_map(Parcel::into_envelope));
-    while !envelopes.is_empty() {
-        let consumed_count = encode_frame(&envelopes, out);
-        // Envelopes are normally far smaller than a frame. If the first envelope alone exceeds a frame,
-        // `consumed_count` is 0, and `max(1)` discards that envelope so that the loop makes progress.
-        envelopes.drain(..consumed_count.max(1));
-    }
-}
-
 async fn write_frames(
     mut writer: WriteHalf,
     greeting: Option<Greeting>,
-    mut envelopes: Receiver<Parcel>,
-    accepts_parcels: bool,
-    accepts_preferences: bool,
+    mut parcels: Receiver<Parcel>,
     mut roster: watch::Receiver<Arc<Roster>>,
 ) -> Result<std::convert::Infallible, CloseCause> {
     let mut bytes = Vec::new();
-    bytes.extend(greeting.iter().flat_map(|greeting| greeting.encode_accepting_parcels()));
+    bytes.extend(greeting.iter().flat_map(|greeting| greeting.encode()));
     roster.borrow_and_update().encode(&mut bytes);
     let mut batch = Vec::new();
     loop {
@@ -232,26 +179,20 @@ async fn write_frames(
         bytes.clear();
         tokio::select! {
             biased;
-            // The roster goes first, because the other container accepts envelopes only from members listed in this
+            // The roster goes first, because the other container accepts parcels only from members listed in this
             // container's roster.
             changed = roster.changed() => {
                 changed.map_err(|_| CloseCause::Unwanted)?;
                 roster.borrow_and_update().encode(&mut bytes);
             }
-            received = envelopes.recv_many(&mut batch, ENVELOPES_MAX) => {
+            received = parcels.recv_many(&mut batch, PARCELS_MAX) => {
                 if received == 0 {
                     return Err(CloseCause::Unwanted);
                 }
-                if !accepts_preferences {
-                    batch.iter_mut().for_each(Parcel::remove_preferences);
-                }
-                match accepts_parcels {
-                    true => Parcel::encode_frames(&batch, &mut bytes),
-                    false => encode_as_envelopes(std::mem::take(&mut batch), &mut bytes),
-                }
+                Parcel::encode_frames(&batch, &mut bytes);
                 batch.clear();
             }
-            () = tokio::time::sleep(KEEPALIVE_INTERVAL) => drop(encode_frame(&[], &mut bytes)),
+            () = tokio::time::sleep(KEEPALIVE_INTERVAL) => bytes.extend(KEEPALIVE),
         }
     }
 }

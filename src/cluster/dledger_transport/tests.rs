@@ -1,7 +1,7 @@
 //! Tests of the DLedger transport over real sockets, between containers and with raw clients.
 //!
-//! A stream is the connection between two containers, a roster lists the members that a container hosts, and an
-//! envelope is an addressed Raft message. The tests use a message's term only as a label to recognize it. The variables
+//! A stream is the connection between two containers, a roster lists the members that a container hosts, and a
+//! parcel is an addressed Raft message. The tests use a message's term only as a label to recognize it. The variables
 //! `zero` and `one` are the members with those ids.
 
 #![allow(clippy::disallowed_methods, reason = "tests use plain sockets")]
@@ -13,8 +13,7 @@ use mqcontainer_env::testing::HostDisk;
 use mqcontainer_env::{ClusterId, IoPool, SystemClock, SystemEntropy, listen};
 use mqcontainer_protocol::ids::Moment;
 use mqcontainer_protocol::raft::{
-    Envelope, Frame, GREETING, GREETING_BYTES, Gossip, Greeting, Incarnation, MembershipId, Message, Roster, Term,
-    encode_frame,
+    GREETING, GREETING_BYTES, Gossip, Greeting, Incarnation, KEEPALIVE, MembershipId, Message, Roster, Term,
 };
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -116,14 +115,14 @@ impl TestMember {
     }
 
     fn send_message(&self, to: u32, message: Message) {
-        let envelope = Parcel {
+        let parcel = Parcel {
             group: Arc::clone(&self.group_member.group),
             from: self.group_member.member,
             to: MemberId(to),
             content: Content::Message { message, gossip: Some(Gossip::default()) },
         };
-        let send = self.transport.envelope_sender();
-        assert!(send(envelope), "the envelope queue is full");
+        let send = self.transport.parcel_sender();
+        assert!(send(parcel), "the parcel queue is full");
     }
 
     fn received(&self) -> Vec<String> {
@@ -318,12 +317,14 @@ fn roster(members: &[(&str, u32)]) -> Vec<u8> {
     bytes
 }
 
-/// Encodes a frame with one envelope from member `from` to member `to`.
-fn envelope(group: &str, from: u32, to: u32, term: i32) -> Vec<u8> {
-    let message = Message::TakeOver { term: Term(term) };
-    let envelope = Envelope { group: group.into(), from: MemberId(from), to: MemberId(to), message };
+/// Encodes a frame with one parcel from member `from` to member `to`.
+fn parcel(group: &str, from: u32, to: u32, term: i32) -> Vec<u8> {
+    let content = Content::Message { message: Message::TakeOver { term: Term(term) }, gossip: None };
     let mut bytes = Vec::new();
-    encode_frame(&[envelope], &mut bytes);
+    Parcel::encode_frames(
+        &[Parcel { group: group.into(), from: MemberId(from), to: MemberId(to), content }],
+        &mut bytes,
+    );
     bytes
 }
 
@@ -335,18 +336,18 @@ async fn invalid_input_closes_only_its_own_connection() {
     let one = right.join("g", 1, &peers, listeners.remove(1)).await;
     let zero = left.join("g", 0, &peers, listeners.remove(0)).await;
     one.send_until_received(&zero, 1).await;
-    let valid_prefix = [roster(&[("g", 2)]), envelope("g", 2, 0, 5)].concat();
+    let valid_prefix = [roster(&[("g", 2)]), parcel("g", 2, 0, 5)].concat();
     let invalid_inputs: Vec<Vec<u8>> = vec![
         // The first frame is not a roster.
-        envelope("g", 2, 0, 66),
-        empty_frame(),
+        parcel("g", 2, 0, 66),
+        KEEPALIVE.to_vec(),
         // Invalid frame lengths.
         [&valid_prefix[..], &[0xFF; 8]].concat(),
         [&valid_prefix[..], &[0, 0, 0, 1]].concat(),
         [&valid_prefix[..], &0x0010_0001_u32.to_be_bytes()].concat(),
-        // A length that does not match the content, and malformed envelopes.
+        // A length that does not match the content, and malformed parcels.
         [&valid_prefix[..], &[0, 0, 0, 4, 0, 9, 0, 0]].concat(),
-        [&valid_prefix[..], &[0, 0, 0, 9, 0, 1, 0, 1, b'g', 0, 0, 0, 2]].concat(),
+        [&valid_prefix[..], &[0, 0, 0, 11, 0xFF, 0xFE, 0, 1, 0, 1, b'g', 0, 0, 0, 2]].concat(),
         // Rosters without any peer of a local member.
         roster(&[("other", 2)]),
         roster(&[("g", 77)]),
@@ -367,7 +368,7 @@ async fn invalid_input_closes_only_its_own_connection() {
     silent.write_all(&valid_prefix[..valid_prefix.len() - 1]).await.unwrap();
     assert!(is_closed(silent).await, "a silent peer is disconnected");
     one.send_until_received(&zero, 99).await;
-    assert!(!zero.received().contains(&"n2 66".to_owned()), "an envelope sent before the roster is not delivered");
+    assert!(!zero.received().contains(&"n2 66".to_owned()), "a parcel sent before the roster is not delivered");
     assert_eq!(
         GREETING.to_be_bytes()[..2],
         mqcontainer_protocol::ha::GREETING.to_be_bytes()[..2],
@@ -375,29 +376,23 @@ async fn invalid_input_closes_only_its_own_connection() {
     );
 }
 
-fn empty_frame() -> Vec<u8> {
-    let mut bytes = Vec::new();
-    encode_frame(&[], &mut bytes);
-    bytes
-}
-
 #[tokio::test]
-async fn envelopes_are_accepted_only_from_known_peers_on_their_own_stream() {
+async fn parcels_are_accepted_only_from_known_peers_on_their_own_stream() {
     let container = Container::new();
     let (mut peers, mut listeners) = bind_group(1).await;
     peers.push(Peer { member: 1, address: "127.0.0.1:1".into() });
     let zero = container.join("g", 0, &peers, listeners.remove(0)).await;
     let mut stream = connect_raw(&peers[0].address, 9).await;
     stream.write_all(&roster(&[("g", 1), ("g", 5), ("h", 1)])).await.unwrap();
-    // Only the last envelope is valid. In the first three, the sender is the recipient itself, is not a configured
+    // Only the last parcel is valid. In the first three, the sender is the recipient itself, is not a configured
     // peer, or is not in the roster. The next two go to an unknown group and to an unknown member.
     for bytes in [
-        envelope("g", 0, 0, 60),
-        envelope("g", 5, 0, 61),
-        envelope("g", 2, 0, 62),
-        envelope("h", 1, 0, 63),
-        envelope("g", 1, 7, 64),
-        envelope("g", 1, 0, 1),
+        parcel("g", 0, 0, 60),
+        parcel("g", 5, 0, 61),
+        parcel("g", 2, 0, 62),
+        parcel("h", 1, 0, 63),
+        parcel("g", 1, 7, 64),
+        parcel("g", 1, 0, 1),
     ] {
         stream.write_all(&bytes).await.unwrap();
     }
@@ -406,33 +401,26 @@ async fn envelopes_are_accepted_only_from_known_peers_on_their_own_stream() {
     assert_eq!(container.transport.counters().dropped.load(Ordering::Relaxed), 5);
     // A second container gets the member only when the first has disconnected.
     let mut other = connect_raw(&peers[0].address, 10).await;
-    other.write_all(&[roster(&[("g", 1)]), envelope("g", 1, 0, 65)].concat()).await.unwrap();
+    other.write_all(&[roster(&[("g", 1)]), parcel("g", 1, 0, 65)].concat()).await.unwrap();
     wait_until(|| container.transport.counters().dropped.load(Ordering::Relaxed) == 6).await;
     drop(stream);
     wait_until(|| zero.received().len() == 2).await;
-    other.write_all(&envelope("g", 1, 0, 2)).await.unwrap();
+    other.write_all(&parcel("g", 1, 0, 2)).await.unwrap();
     wait_until(|| zero.received().len() == 3).await;
     assert_eq!(zero.received(), ["n1 1", "n1 gone", "n1 2"]);
 }
 
 #[tokio::test]
-async fn a_container_that_does_not_announce_parcels_gets_envelopes() {
+async fn a_container_that_does_not_announce_parcels_is_refused() {
     let container = Container::new();
     let (peers, mut listeners) = bind_group(2).await;
-    let zero = container.join("g", 0, &peers, listeners.remove(0)).await;
-    let mut stream = connect_raw(&peers[0].address, 9).await;
-    stream.write_all(&[roster(&[("g", 1)]), envelope("g", 1, 0, 1)].concat()).await.unwrap();
-    wait_until(|| !zero.received().is_empty()).await;
-    zero.send(1, 7);
-    loop {
-        let length = stream.read_u32().await.unwrap();
-        let mut frame = [&length.to_be_bytes()[..], &vec![0; length as usize]].concat();
-        stream.read_exact(&mut frame[4..]).await.unwrap();
-        Frame::decode(&frame).expect("release 0.1.0 can decode every frame");
-        if frame == envelope("g", 0, 1, 7) {
-            break;
-        }
-    }
+    let _zero = container.join("g", 0, &peers, listeners.remove(0)).await;
+    let mut greeting = Greeting { container: 9 }.encode();
+    // Byte 7 holds the flags.
+    greeting[7] = 0;
+    let mut stream = TcpStream::connect(&peers[0].address).await.unwrap();
+    stream.write_all(&greeting).await.unwrap();
+    assert_eq!(stream.read(&mut [0; GREETING_BYTES]).await.unwrap(), 0);
 }
 
 #[tokio::test(start_paused = true)]

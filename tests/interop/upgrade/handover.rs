@@ -1,17 +1,11 @@
-//! A planned handover to a replica that still runs the older release.
+//! A planned handover to a replica that still runs the last release.
 
-use std::path::Path;
-use std::process;
-
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
 
 use super::newer_program;
 use crate::support::cluster::{Cluster, Mode};
 use crate::support::{TestClient, TestResult, last_release, send_command, until};
-
-/// The revision of 0.1.2, the last release that accepts no relayed requests.
-const WITHOUT_RELAY: &str = "a0e417b3";
 
 async fn move_leader(cluster: &Cluster, client: &TestClient, number: usize) -> TestResult<()> {
     cluster.await_ready(cluster.hosts.len());
@@ -28,18 +22,7 @@ async fn move_leader(cluster: &Cluster, client: &TestClient, number: usize) -> T
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_a_former_leader_relays_to_a_successor_of_the_last_release() -> TestResult<()> {
-    check_handover_to(last_release::program()).await
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_a_former_leader_responds_like_a_follower_if_its_successor_has_no_relay() -> TestResult<()> {
-    check_handover_to(&last_release::build(WITHOUT_RELAY)).await
-}
-
-async fn check_handover_to(older: &Path) -> TestResult<()> {
-    // The relay and this command appeared in the same release.
-    let has_relay = process::Command::new(older).args(["maintenance", "on", "--help"]).output()?.status.success();
-    let mut cluster = Cluster::builder(Mode::Dledger).release(older).ordinary_files().start();
+    let mut cluster = Cluster::builder(Mode::Dledger).release(last_release::program()).ordinary_files().start();
     cluster.hosts[0].stop();
     cluster.hosts[0].start_release(&newer_program());
     let client = TestClient::new();
@@ -48,10 +31,7 @@ async fn check_handover_to(older: &Path) -> TestResult<()> {
 
     let members = Vec::from_iter(cluster.hosts.iter().map(|host| host.broker("a")));
     let send = |number: usize| client.call_any_code(&members[number], send_command("t", None, "m".into()));
-    let refusal = send(2).await?.code;
-    assert_ne!(refusal, response::SUCCESS);
-    assert_eq!(send(0).await?.code, if has_relay { response::SUCCESS } else { refusal });
-    let has_warned = || cluster.hosts[0].log().contains("refuses relayed requests");
-    until("the former leader logs the cause", || async { has_relay || has_warned() }).await;
+    assert_ne!(send(2).await?.code, response::SUCCESS);
+    assert_eq!(send(0).await?.code, response::SUCCESS);
     Ok(())
 }

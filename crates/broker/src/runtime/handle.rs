@@ -170,11 +170,6 @@ impl Handle {
         }
     }
 
-    /// Delivers a Raft message without gossip, as a member of release 0.1.0 sends it.
-    pub fn deliver_raft_message(&self, from: MemberId, message: mqcontainer_raft::Message) {
-        self.deliver_raft_content(from, Content::Message { message, gossip: None });
-    }
-
     /// Delivers what another DLedger member has sent. If the queue is full, it is dropped and Raft resends it.
     pub fn deliver_raft_content(&self, from: MemberId, content: Content) {
         // A message is never delivered without its gossip.

@@ -478,7 +478,7 @@ fn replication_keys_are_read() {
 }
 
 #[test]
-fn an_invalid_value_of_a_key_that_0_1_1_ignored_is_only_a_warning() {
+fn an_invalid_value_of_a_java_key_is_refused() {
     let broker = "[[broker]]\nbrokerName = 'a'";
     for (table, key, value) in [
         (broker, "logicalDiskSpaceCleanForciblyThreshold", "0.7"),
@@ -490,7 +490,7 @@ fn an_invalid_value_of_a_key_that_0_1_1_ignored_is_only_a_warning() {
         ("[proxy]", "namesrvDomainSubgroup", "1"),
     ] {
         let lines = diagnostic_lines(load(&format!("[namesrv]\n{table}\n{key} = {value}"), &fake_host(&[], &[])));
-        assert!(matches!(&lines[..], [line] if line.starts_with("warning: ") && line.contains(key)), "{lines:?}");
+        assert!(matches!(&lines[..], [line, ..] if !line.starts_with("warning: ") && line.contains(key)), "{lines:?}");
     }
 }
 

@@ -12,7 +12,6 @@
 use std::path::PathBuf;
 
 mod client;
-mod deprecated;
 mod files;
 mod handshakes;
 mod loaded;
@@ -22,8 +21,6 @@ mod server;
 mod verifier;
 
 pub use client::TlsClient;
-#[expect(deprecated, reason = "the former names stay reachable")]
-pub use deprecated::{Certificate, CertificateError, Tls};
 pub use files::TlsFiles;
 pub use handshakes::HandshakeLimiter;
 pub use options::{ClientAuth, KeyPassword, TlsAlgorithms, TlsClientOptions, TlsIdentity, TlsMode, TlsServerOptions};

@@ -8,8 +8,6 @@ use super::MessageQueue;
 use super::connection::ConsumerConnection;
 use super::data_version::DataVersion;
 use crate::delivery_limit::DeliveryLimit;
-#[expect(deprecated, reason = "released items stay reachable")]
-pub use crate::deprecated::DelayOffsetTable;
 use crate::json::object_keys;
 
 /// A field of GET_CONSUME_STATS that asks for a [`GroupProgress`] instead of Java's body. A response with that body has

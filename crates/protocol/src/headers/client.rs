@@ -2,8 +2,6 @@
 //! broker sends to clients.
 
 use super::header;
-#[expect(deprecated, reason = "released items stay reachable")]
-pub use crate::deprecated::headers::ResetClientOffsetRequest;
 
 header! {
     /// Response to 34 HEART_BEAT.

@@ -5,9 +5,6 @@
 use super::header;
 use crate::ids::BrokerId;
 
-#[expect(deprecated, reason = "the former names stay reachable")]
-pub use crate::deprecated::{AlterFence, ReplicaGreeting};
-
 header! {
     /// The replica's state, added to a heartbeat (904 BROKER_HEARTBEAT). A heartbeat with these fields expects a
     /// response.

@@ -42,8 +42,6 @@ pub mod topic_admin;
 pub mod transaction;
 
 use super::command::ExtFields;
-#[expect(deprecated, reason = "released items stay reachable")]
-pub use super::deprecated::headers::RequestContext;
 use super::ids::{BrokerId, Millis, PhysicalOffset, QueueId, QueueOffset};
 use super::typed_text;
 

@@ -1,11 +1,6 @@
 //! Names of properties with a meaning to brokers and clients (Java 5.5.0's `MessageConst`). Most constants have Java's
 //! names without the prefix `PROPERTY_`.
 
-#[expect(deprecated, reason = "the former names stay reachable")]
-pub use crate::deprecated::{
-    FORWARD_QUEUE_ID, GONE_TOPIC, TRANSIENT_GROUP_CONFIG, TRANSIENT_PREFIX, TRANSIENT_TOPIC_CONFIG,
-};
-
 /// The keys under which the message is indexed, separated by spaces.
 pub const KEYS: &str = "KEYS";
 /// The tag consumers filter by.

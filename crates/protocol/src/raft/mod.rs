@@ -3,22 +3,20 @@
 //! ```text
 //! GREETING i32 | version u16 | flags u16 | container u128   the handshake, once in each direction
 //! length u32 | 0xFFFF u16 | count u16 | count x member      the roster (roster.rs): after the handshake, and on change
-//! length u32 | count u16 | count x envelope                 a batch of messages for the other container
-//! length u32 | 0xFFFE u16 | count u16 | count x parcel      the same with gossip, if both support it (parcels.rs)
-//! envelope = group (u16 + UTF-8) | from u32 | to u32 | message   (codec.rs)
+//! length u32 | 0xFFFE u16 | count u16 | count x parcel      a batch of messages for the other container (parcels.rs)
+//! length u32 | 0 u16                                        a keepalive
 //! ```
 //!
 //! A container is one mqcontainer process, and one connection carries the messages of all groups between two
-//! containers. The roster lists the members that the sender hosts. An envelope is one message with its group, sender
-//! and recipient. A batch holds the envelopes that were waiting to be sent, up to `ENVELOPES_MAX` and
-//! `FRAME_BYTES_MAX`. `GREETING` is a magic number.
+//! containers. The roster lists the members that the sender hosts. A parcel is one message (codec.rs) with its group,
+//! sender, recipient and gossip. `GREETING` is a magic number.
 //!
 //! The types are defined here because they are sent over the wire; the top-level `raft` module documents the algorithm.
 //! Invariants: `decode(encode(x)) == x`; no input causes a panic or an allocation out of proportion to the input's
 //! size.
 
 mod codec;
-mod envelopes;
+mod framing;
 mod membership;
 mod message;
 mod parcels;
@@ -31,18 +29,15 @@ use std::fmt;
 
 use super::ids::PhysicalOffset;
 
-pub use super::deprecated::{LETTERS_MAX, Letter, LetterError, Life};
 pub use codec::MessageError;
-pub use envelopes::{
-    ENVELOPES_MAX, Envelope, EnvelopeError, FRAME_BYTES_MAX, FRAME_HEAD_BYTES, GREETING, GREETING_BYTES,
-    GROUP_BYTES_MAX, Greeting, VERSION, decode_frame, encode_frame, frame_length,
+pub use framing::{
+    FRAME_BYTES_MAX, FRAME_HEAD_BYTES, Frame, FramingError, GREETING, GREETING_BYTES, GROUP_BYTES_MAX, Greeting,
+    KEEPALIVE, VERSION, frame_length,
 };
 pub use membership::{ChangeRefused, MEMBERS_MAX, MemberChange, Membership, MembershipId};
 pub use message::Message;
-// Public only for tests; not part of the supported API.
-#[doc(hidden)]
-pub use parcels::{ConfiguredMembers, Content, Gossip, HighWaterMark, HighWaterMarks, Parcel};
-pub use roster::{Frame, Incarnation, ROSTER_MAX, Roster};
+pub use parcels::{ConfiguredMembers, Content, Gossip, HighWaterMark, HighWaterMarks, PARCELS_MAX, Parcel};
+pub use roster::{Incarnation, ROSTER_MAX, Roster};
 
 /// A Raft term (`currentTerm`). It is also the number of the [`super::ha::Epoch`], the section of the commit log that
 /// the term's leader writes.

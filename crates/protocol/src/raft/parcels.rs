@@ -1,6 +1,4 @@
-//! Parcels, which extend envelopes with what release 0.1.0 cannot decode: gossip that accompanies a Raft message, and
-//! the refusal of a duplicate member. A container announces in its handshake that it accepts parcels. Any other
-//! container gets only their messages, in envelopes.
+//! Parcels, which carry a Raft message with its gossip, or the refusal of a duplicate member, from one member to another.
 //!
 //! ```text
 //! frame  = length u32 | 0xFFFE u16 | count u16 | count x parcel
@@ -9,7 +7,6 @@
 //! kind 1, a message:               length u16 | message
 //! kind 2, a message with gossip:   length u16 | message | marks | probe requests | reached
 //! kind 3, with preferences:        the same | preferred | is last resort u8 | has caught up u8 | voters | learners
-//!                                  (only if the handshake has announced it)
 //! marks  = count u8 | count x (member u32 | starts u64 | held i64)      the other lists: count u8 | count x member u32
 //! ```
 
@@ -17,21 +14,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::codec::Reader;
-use super::envelopes::{put_group, put_message, read_group};
-use super::{Envelope, EnvelopeError, GREETING_BYTES, Greeting, MEMBERS_MAX, MemberId, Message, MessageError};
+use super::framing::{put_group, read_group};
+use super::{FramingError, MEMBERS_MAX, MemberId, Message, MessageError};
 use crate::ids::PhysicalOffset;
 
-/// Marks a frame of parcels. A frame of envelopes has its count in this position, which is far lower.
-const PARCELS_MARKER: [u8; 2] = [0xFF, 0xFE];
+/// The kind of a frame of parcels.
+pub(super) const PARCELS_MARKER: u16 = 0xFFFE;
 
 /// Maximum number of parcels in a frame. A parcel has less than 2 KiB, so they always fit.
-const PARCELS_MAX: usize = 512;
-
-/// Position of the handshake's flag that announces support for parcels. Release 0.1.0 ignores the flags.
-const FLAGS_AT: usize = 7;
-const ACCEPTS_PARCELS: u8 = 1;
-const ACCEPTS_PREFERENCES: u8 = 2;
-const OFFERS_CLUSTER_ID: u8 = 0x80;
+pub const PARCELS_MAX: usize = 512;
 
 /// How far a member's disk has advanced. A disk whose state is below a mark that it once reached has been set back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,13 +45,13 @@ pub struct Gossip {
     pub probe_requests: BTreeSet<MemberId>,
     /// The members to which the sender has recently been able to connect.
     pub reached: BTreeSet<MemberId>,
-    /// The sender's `preferredLeaderId`. Releases before 0.1.3 do not send it.
+    /// The sender's `preferredLeaderId`.
     pub preferred: Vec<MemberId>,
-    /// Whether only maintenance keeps the sender from leading. Releases before 0.1.3 do not send it.
+    /// Whether only maintenance keeps the sender from leading.
     pub is_last_resort: bool,
-    /// Whether the sender has caught up with a leader since its start. Releases before 0.1.3 do not send it.
+    /// Whether the sender has caught up with a leader since its start.
     pub has_caught_up: bool,
-    /// The members in the sender's configuration. Releases before 0.1.3 do not send them.
+    /// The members in the sender's configuration.
     pub configured: Option<Arc<ConfiguredMembers>>,
 }
 
@@ -88,7 +79,7 @@ pub enum Content {
     Message {
         /// The message.
         message: Message,
-        /// `None` if the sender runs release 0.1.0.
+        /// What the sender tells along with it.
         gossip: Option<Gossip>,
     },
     /// The sender drops the recipient's messages, because another running process has the recipient's id.
@@ -108,60 +99,7 @@ pub struct Parcel {
     pub content: Content,
 }
 
-impl From<Envelope> for Parcel {
-    fn from(Envelope { group, from, to, message }: Envelope) -> Parcel {
-        Parcel { group, from, to, content: Content::Message { message, gossip: None } }
-    }
-}
-
-impl Greeting {
-    /// Encodes the handshake of a container that accepts parcels.
-    pub fn encode_accepting_parcels(self) -> [u8; GREETING_BYTES] {
-        let mut bytes = self.encode();
-        bytes[FLAGS_AT] |= ACCEPTS_PARCELS | ACCEPTS_PREFERENCES;
-        bytes
-    }
-
-    /// Marks an encoded handshake as that of a container which sends its cluster id on request.
-    #[doc(hidden)]
-    pub fn offer_cluster_id(bytes: &mut [u8; GREETING_BYTES]) {
-        bytes[FLAGS_AT] |= OFFERS_CLUSTER_ID;
-    }
-
-    /// Returns whether the sender of this handshake sends its cluster id on request.
-    #[doc(hidden)]
-    pub fn offers_cluster_id(bytes: &[u8; GREETING_BYTES]) -> bool {
-        bytes[FLAGS_AT] & OFFERS_CLUSTER_ID != 0
-    }
-
-    /// Returns whether the sender of this handshake accepts parcels.
-    pub fn accepts_parcels(bytes: &[u8; GREETING_BYTES]) -> bool {
-        bytes[FLAGS_AT] & ACCEPTS_PARCELS != 0
-    }
-
-    /// Returns whether the sender of this handshake can decode [`Gossip::preferred`] and the fields after it.
-    pub fn accepts_preferences(bytes: &[u8; GREETING_BYTES]) -> bool {
-        bytes[FLAGS_AT] & ACCEPTS_PREFERENCES != 0
-    }
-}
-
 impl Parcel {
-    /// Removes what releases 0.1.1 and 0.1.2 cannot decode.
-    pub fn remove_preferences(&mut self) {
-        if let Content::Message { gossip: Some(gossip), .. } = &mut self.content {
-            gossip.preferred.clear();
-            gossip.is_last_resort = false;
-            gossip.has_caught_up = false;
-            gossip.configured = None;
-        }
-    }
-
-    /// Returns the part of the parcel that release 0.1.0 understands, if any.
-    pub fn into_envelope(self) -> Option<Envelope> {
-        let Parcel { group, from, to, content: Content::Message { message, .. } } = self else { return None };
-        Some(Envelope { group, from, to, message })
-    }
-
     /// Appends as many frames as `parcels` need. A parcel with an invalid group name is dropped.
     pub fn encode_frames(parcels: &[Parcel], out: &mut Vec<u8>) {
         for chunk in parcels.chunks(PARCELS_MAX) {
@@ -170,32 +108,23 @@ impl Parcel {
             let count: u16 = chunk.iter().map(|parcel| u16::from(parcel.encode(out))).sum();
             let length = u32::try_from(out.len() - start - 4).unwrap_or(u32::MAX);
             out[start..start + 4].copy_from_slice(&length.to_be_bytes());
-            out[start + 4..start + 6].copy_from_slice(&PARCELS_MARKER);
+            out[start + 4..start + 6].copy_from_slice(&PARCELS_MARKER.to_be_bytes());
             out[start + 6..start + 8].copy_from_slice(&count.to_be_bytes());
         }
     }
 
-    /// Decodes one complete frame, whose length [`super::frame_length`] returned. Returns `None` if it is another kind
-    /// of frame.
-    ///
-    /// # Errors
-    /// [`EnvelopeError`]; the caller must then close the stream.
-    pub fn decode_frame(frame: &[u8]) -> Result<Option<Vec<Parcel>>, EnvelopeError> {
-        let Some(body) = frame.get(4..).and_then(|rest| rest.strip_prefix(&PARCELS_MARKER)) else { return Ok(None) };
-        let mut reader = Reader(body);
+    /// Decodes what follows the header of a frame of parcels.
+    pub(super) fn decode_batch(reader: &mut Reader<'_>) -> Result<Vec<Parcel>, FramingError> {
         let count = reader.u16()?;
         if usize::from(count) > PARCELS_MAX {
-            return Err(EnvelopeError::Count(count));
+            return Err(FramingError::Count(count));
         }
         let mut configured = ConfiguredDecoder::default();
         let mut parcels = Vec::with_capacity(count.into());
         for _ in 0..count {
-            parcels.push(Parcel::decode(&mut reader, &mut configured)?);
+            parcels.push(Parcel::decode(reader, &mut configured)?);
         }
-        match reader.0.len() {
-            0 => Ok(Some(parcels)),
-            trailing_bytes => Err(MessageError::Long(trailing_bytes).into()),
-        }
+        Ok(parcels)
     }
 
     /// Appends nothing and returns `false` if the group name is invalid.
@@ -221,7 +150,7 @@ impl Parcel {
         true
     }
 
-    fn decode<'a>(reader: &mut Reader<'a>, configured: &mut ConfiguredDecoder<'a>) -> Result<Parcel, EnvelopeError> {
+    fn decode<'a>(reader: &mut Reader<'a>, configured: &mut ConfiguredDecoder<'a>) -> Result<Parcel, FramingError> {
         let group = read_group(reader)?.into();
         let from = reader.member()?;
         let to = reader.member()?;
@@ -310,6 +239,16 @@ impl<'a> ConfiguredDecoder<'a> {
     }
 }
 
+/// Appends `message length u16 | message`.
+fn put_message(message: &Message, out: &mut Vec<u8>) {
+    let length_position = out.len();
+    out.extend_from_slice(&[0; 2]);
+    message.encode(out);
+    // A group has at most `MEMBERS_MAX` members, which limits a message to about 200 bytes. The length therefore fits.
+    let length = u16::try_from(out.len() - length_position - 2).unwrap_or(u16::MAX);
+    out[length_position..length_position + 2].copy_from_slice(&length.to_be_bytes());
+}
+
 fn read_members(reader: &mut Reader<'_>) -> Result<BTreeSet<MemberId>, MessageError> {
     let count = read_count(reader)?;
     reader.members(count)
@@ -322,7 +261,7 @@ fn read_count(reader: &mut Reader<'_>) -> Result<usize, MessageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::{FRAME_BYTES_MAX, GROUP_BYTES_MAX, LogEnd, Membership, Term, frame_length};
+    use crate::raft::{FRAME_BYTES_MAX, Frame, GROUP_BYTES_MAX, LogEnd, Membership, Term, frame_length};
 
     /// Returns the largest parcel, a parcel without gossip and a refusal.
     fn parcels() -> [Parcel; 3] {
@@ -352,16 +291,17 @@ mod tests {
         let mut frame = Vec::new();
         Parcel::encode_frames(&parcels(), &mut frame);
         assert_eq!(frame_length(&frame), Ok(Some(frame.len())));
-        assert_eq!(Parcel::decode_frame(&frame), Ok(Some(parcels().to_vec())));
+        assert_eq!(Frame::decode(&frame), Ok(Frame::Parcels(parcels().to_vec())));
         for end in 6..frame.len() {
-            assert!(Parcel::decode_frame(&frame[..end]).is_err(), "{end}");
+            assert!(Frame::decode(&frame[..end]).is_err(), "{end}");
         }
     }
 
     #[test]
-    fn a_parcel_without_preferences_has_the_kind_that_older_releases_know() {
-        let [mut parcel, ..] = parcels();
-        parcel.remove_preferences();
+    fn a_parcel_without_preferences_has_kind_2() {
+        let content =
+            Content::Message { message: Message::TakeOver { term: Term(7) }, gossip: Some(Gossip::default()) };
+        let parcel = Parcel { content, ..parcels()[0].clone() };
         let mut bytes = Vec::new();
         parcel.encode(&mut bytes);
         let kind_at = 2 + GROUP_BYTES_MAX + 4 + 4;
@@ -388,6 +328,6 @@ mod tests {
         Parcel::encode_frames(&vec![parcels()[0].clone(); PARCELS_MAX + 1], &mut frames);
         let length = frame_length(&frames).unwrap().unwrap();
         assert!(length <= FRAME_BYTES_MAX);
-        assert_eq!(Parcel::decode_frame(&frames[length..]).unwrap().map(|parcels| parcels.len()), Some(1));
+        assert_eq!(Frame::decode(&frames[length..]), Ok(Frame::Parcels(parcels()[..1].to_vec())));
     }
 }

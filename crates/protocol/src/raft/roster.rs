@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::MemberId;
 use super::codec::Reader;
-use super::envelopes::{EnvelopeError, FRAME_HEAD_BYTES, put_group, read_group};
-use super::{Envelope, MemberId, decode_frame};
+use super::framing::{FRAME_HEAD_BYTES, FramingError, put_group, read_group};
 
-/// Marks a roster frame. Other frames have their envelope count in this position, and that is at most
-/// [`super::ENVELOPES_MAX`].
-const ROSTER_MARKER: u16 = u16::MAX;
+/// The kind of a roster frame.
+pub(super) const ROSTER_MARKER: u16 = u16::MAX;
 
 /// Maximum number of members in a roster.
 pub const ROSTER_MAX: usize = 1_024;
@@ -22,16 +21,6 @@ pub struct Roster(pub BTreeMap<(Arc<str>, MemberId), Incarnation>);
 /// The incarnation of a member, which increases whenever the container restarts the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Incarnation(pub u32);
-
-/// A frame that follows the handshake on a stream.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Frame {
-    /// A batch of envelopes, each of which holds one Raft message with its group, sender and recipient. "Letter" is the
-    /// former name of an envelope. An empty batch is a keepalive.
-    Letters(Vec<Envelope>),
-    /// The members that the sending container hosts now.
-    Roster(Roster),
-}
 
 impl Roster {
     /// Appends the roster as one frame: `length u32 | 0xFFFF u16 | count u16 | count x (group u16 + UTF-8, member u32,
@@ -54,35 +43,25 @@ impl Roster {
         out[start + 4..start + 6].copy_from_slice(&ROSTER_MARKER.to_be_bytes());
         out[start + 6..start + 8].copy_from_slice(&count.to_be_bytes());
     }
-}
 
-impl Frame {
-    /// Decodes one complete frame, whose length [`super::frame_length`] returned.
-    ///
-    /// # Errors
-    /// Returns an [`EnvelopeError`] if the frame is malformed. The rest of the stream then cannot be trusted.
-    pub fn decode(frame: &[u8]) -> Result<Frame, EnvelopeError> {
-        let mut reader = Reader(frame);
-        let length: u32 = reader.take().map(u32::from_be_bytes)?;
-        if reader.u16()? != ROSTER_MARKER {
-            return decode_frame(frame).map(Frame::Letters);
-        }
+    /// Decodes what follows the header of a roster frame.
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Roster, FramingError> {
         let count = reader.u16()?;
         if usize::from(count) > ROSTER_MAX {
-            return Err(EnvelopeError::Count(count));
+            return Err(FramingError::Count(count));
         }
         let mut roster = Roster::default();
         for _ in 0..count {
-            let (group, member) = (read_group(&mut reader)?, reader.member()?);
+            let (group, member) = (read_group(reader)?, reader.member()?);
             roster.0.insert((group.into(), member), Incarnation(reader.take().map(u32::from_be_bytes)?));
         }
-        if reader.0.is_empty() { Ok(Frame::Roster(roster)) } else { Err(EnvelopeError::Length(length)) }
+        Ok(roster)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Message, Term, encode_frame, frame_length};
+    use super::super::{Frame, frame_length};
     use super::*;
 
     /// Builds a roster from (group, member id, incarnation) tuples.
@@ -94,21 +73,13 @@ mod tests {
     }
 
     #[test]
-    fn roster_and_envelope_frames_round_trip() {
-        let check = |frame: Frame| {
+    fn rosters_round_trip() {
+        for roster in [Roster::default(), roster(&[("g", 0, 1), ("g", 2, u32::MAX), ("other group", 1, 7)])] {
             let mut bytes = Vec::new();
-            match &frame {
-                Frame::Roster(roster) => roster.encode(&mut bytes),
-                Frame::Letters(envelopes) => assert_eq!(encode_frame(envelopes, &mut bytes), envelopes.len()),
-            }
+            roster.encode(&mut bytes);
             assert_eq!(frame_length(&bytes), Ok(Some(bytes.len())));
-            assert_eq!(Frame::decode(&bytes), Ok(frame));
-        };
-        check(Frame::Roster(Roster::default()));
-        check(Frame::Roster(roster(&[("g", 0, 1), ("g", 2, u32::MAX), ("other group", 1, 7)])));
-        let message = Message::TakeOver { term: Term(7) };
-        check(Frame::Letters(vec![Envelope { group: "g".into(), from: MemberId(1), to: MemberId(0), message }]));
-        check(Frame::Letters(vec![]));
+            assert_eq!(Frame::decode(&bytes), Ok(Frame::Roster(roster)));
+        }
     }
 
     #[test]
@@ -123,8 +94,8 @@ mod tests {
                 let _any_result = Frame::decode(&corrupted);
             }
         }
-        assert_eq!(Frame::decode(&[&bytes[..], &[0]].concat()), Err(EnvelopeError::Length(26)));
+        assert_eq!(Frame::decode(&[&bytes[..], &[0]].concat()), Err(FramingError::Length(26)));
         bytes[6..8].copy_from_slice(&u16::try_from(ROSTER_MAX + 1).unwrap().to_be_bytes());
-        assert_eq!(Frame::decode(&bytes), Err(EnvelopeError::Count(1_025)));
+        assert_eq!(Frame::decode(&bytes), Err(FramingError::Count(1_025)));
     }
 }

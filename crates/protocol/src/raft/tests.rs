@@ -1,4 +1,4 @@
-//! Tests of the encoding of Raft messages and of envelopes, which add the group, sender and recipient to a message.
+//! Tests of the encoding of Raft messages and of parcels, which add the group, sender and recipient to a message.
 
 use proptest::prelude::*;
 
@@ -51,12 +51,12 @@ fn message() -> impl Strategy<Value = Message> {
     ]
 }
 
-fn envelope() -> impl Strategy<Value = Envelope> {
-    ("[a-zé]{1,40}", any::<u32>(), any::<u32>(), message()).prop_map(|(group, from, to, message)| Envelope {
+fn parcel() -> impl Strategy<Value = Parcel> {
+    ("[a-zé]{1,40}", any::<u32>(), any::<u32>(), message()).prop_map(|(group, from, to, message)| Parcel {
         group: group.into(),
         from: MemberId(from),
         to: MemberId(to),
-        message,
+        content: Content::Message { message, gossip: None },
     })
 }
 
@@ -86,43 +86,40 @@ proptest! {
     }
 
     #[test]
-    fn envelopes_round_trip(envelopes in proptest::collection::vec(envelope(), 0..8)) {
+    fn parcels_round_trip(parcels in proptest::collection::vec(parcel(), 1..8)) {
         let mut bytes = Vec::new();
-        prop_assert_eq!(encode_frame(&envelopes, &mut bytes), envelopes.len());
+        Parcel::encode_frames(&parcels, &mut bytes);
         prop_assert_eq!(frame_length(&bytes), Ok(Some(bytes.len())));
         for end in 4..bytes.len() {
-            prop_assert!(decode_frame(&bytes[..end]).is_err());
+            prop_assert!(Frame::decode(&bytes[..end]).is_err());
         }
-        prop_assert_eq!(decode_frame(&bytes), Ok(envelopes));
+        prop_assert_eq!(Frame::decode(&bytes), Ok(Frame::Parcels(parcels)));
     }
 
     #[test]
-    fn a_flipped_bit_never_decodes_to_the_same_envelopes(envelopes in proptest::collection::vec(envelope(), 1..4), at in any::<u16>(), bit in 0..8) {
+    fn a_flipped_bit_never_decodes_to_the_same_parcels(parcels in proptest::collection::vec(parcel(), 1..4), at in any::<u16>(), bit in 0..8) {
         let mut bytes = Vec::new();
-        encode_frame(&envelopes, &mut bytes);
+        Parcel::encode_frames(&parcels, &mut bytes);
         let at = usize::from(at) % bytes.len();
         bytes[at] ^= 1_u8 << bit;
-        prop_assert_ne!(decode_frame(&bytes), Ok(envelopes));
+        prop_assert_ne!(Frame::decode(&bytes), Ok(Frame::Parcels(parcels)));
     }
 }
 
 #[test]
-fn a_frame_takes_as_many_envelopes_as_fit() {
-    let envelope = |group: &str| Envelope {
-        group: group.into(),
-        from: MemberId(0),
-        to: MemberId(1),
-        message: Message::TakeOver { term: Term(7) },
-    };
-    let envelopes = vec![envelope("g"); ENVELOPES_MAX + 3];
+fn a_parcel_with_an_invalid_group_name_is_left_out() {
+    let parcel =
+        |group: &str| Parcel { group: group.into(), from: MemberId(0), to: MemberId(1), content: Content::Refusal };
     let mut bytes = Vec::new();
-    assert_eq!(encode_frame(&envelopes, &mut bytes), ENVELOPES_MAX);
-    assert_eq!(decode_frame(&bytes).map(|envelopes| envelopes.len()), Ok(ENVELOPES_MAX));
-    let mut bytes = Vec::new();
-    // `encode_frame` returns the number of envelopes that it has processed. This includes those that it leaves out of
-    // the frame because their group name is empty or too long.
-    assert_eq!(encode_frame(&[envelope(""), envelope("g"), envelope(&"g".repeat(256))], &mut bytes), 3);
-    assert_eq!(decode_frame(&bytes), Ok(vec![envelope("g")]));
+    Parcel::encode_frames(&[parcel(""), parcel("g"), parcel(&"g".repeat(256))], &mut bytes);
+    assert_eq!(Frame::decode(&bytes), Ok(Frame::Parcels(vec![parcel("g")])));
+}
+
+#[test]
+fn only_an_empty_frame_of_kind_0_is_a_keepalive() {
+    assert_eq!(Frame::decode(&KEEPALIVE), Ok(Frame::KeepAlive));
+    assert_eq!(Frame::decode(&[0, 0, 0, 2, 0, 1]), Err(FramingError::Kind(1)));
+    assert_eq!(Frame::decode(&[0, 0, 0, 3, 0, 0, 0]), Err(MessageError::Long(1).into()));
 }
 
 #[test]
@@ -158,8 +155,8 @@ fn invalid_fields_member_lists_and_frame_lengths_are_rejected() {
     assert_eq!(pre_vote(&[33, 0]), Err(MessageError::Members));
     assert_eq!(pre_vote(&[2, 0, 0, 0, 0, 2, 0, 0, 0, 2]), Err(MessageError::Members));
     assert_eq!(pre_vote(&[1, 1, 0, 0, 0, 2, 0, 0, 0, 2]), Err(MessageError::Members));
-    assert_eq!(frame_length(&[0, 0x10, 0, 0]), Err(EnvelopeError::Length(1 << 20)));
-    assert_eq!(frame_length(&[0, 0, 0, 1]), Err(EnvelopeError::Length(1)));
+    assert_eq!(frame_length(&[0, 0x10, 0, 0]), Err(FramingError::Length(1 << 20)));
+    assert_eq!(frame_length(&[0, 0, 0, 1]), Err(FramingError::Length(1)));
     assert_eq!((frame_length(&[0, 0, 0]), frame_length(&[0, 0, 0, 2])), (Ok(None), Ok(Some(6))));
 }
 
@@ -169,9 +166,15 @@ fn greetings_round_trip() {
     let greeting = Greeting { container: 0x0102 << 100 };
     let bytes = greeting.encode();
     assert_eq!(Greeting::decode(&bytes), Ok(greeting));
+    assert_eq!(bytes[6..8], [0, 3], "the last release sends parcels only to a peer with these flags");
+    for flags in [0, 1] {
+        let mut outdated = bytes;
+        outdated[7] = flags;
+        assert_eq!(Greeting::decode(&outdated), Err(FramingError::Outdated));
+    }
     let mut newer_version = bytes;
     newer_version[5] = 2;
-    assert_eq!(Greeting::decode(&newer_version), Err(EnvelopeError::Version(2)));
-    assert_eq!(Greeting::decode(&[0; GREETING_BYTES]), Err(EnvelopeError::Greeting));
+    assert_eq!(Greeting::decode(&newer_version), Err(FramingError::Version(2)));
+    assert_eq!(Greeting::decode(&[0; GREETING_BYTES]), Err(FramingError::Greeting));
     assert_ne!(GREETING, crate::ha::GREETING);
 }

@@ -23,9 +23,6 @@ use super::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use super::sys_flag::{BORN_HOST_V6, STORE_HOST_V6};
 use super::{message_id, properties};
 
-#[expect(deprecated, reason = "the former names stay reachable")]
-pub use crate::deprecated::RecordHead;
-
 /// Magic number of records whose topic length takes one byte. With `autoMessageVersionOnTopicLen` off, Java also uses
 /// it for topics over 127 bytes, and then misreads their length as negative.
 pub const MAGIC_V1: i32 = 0xDAA3_20A7_u32 as i32;

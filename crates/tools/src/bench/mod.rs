@@ -38,7 +38,6 @@ mod completion;
 mod consume;
 #[doc(hidden)]
 pub mod deployment;
-mod deprecated;
 mod interval;
 mod machine;
 mod message;

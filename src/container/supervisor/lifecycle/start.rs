@@ -64,7 +64,7 @@ impl LifecycleTask {
             members: members_receiver,
             escapes,
             name_servers: self.shared.registrar.name_servers(),
-            outgoing_raft_messages: self.shared.dledger_transport.envelope_sender(),
+            outgoing_raft_messages: self.shared.dledger_transport.parcel_sender(),
             local_links,
             access: self.shared.access_context(&self.config, &users),
             archive: self.shared.archive.clone(),

@@ -105,7 +105,7 @@ pub struct Arguments {
     rates: Vec<u32>,
     /// Broker counts to compare, in any order, with 100 messages per second per broker; a deployment that cannot
     /// sustain a count skips the higher ones (default: 2,8,32)
-    #[arg(long, alias = "hosts", value_name = "BROKERS,...", value_delimiter = ',',
+    #[arg(long, value_name = "BROKERS,...", value_delimiter = ',',
           value_parser = clap::value_parser!(u32).range(1..=1000))]
     broker_counts: Vec<u32>,
     /// Make each broker a group of replicas, and compare a process per host with a process per replica; this also

@@ -87,7 +87,7 @@ async fn roll_out(arguments: &Arguments, hosts: &Hosts, out: &mut Output) -> Res
             "warning: skipped the standby {name} ({error}); start it with this file, or repeat the command if it runs"
         ));
     }
-    plan.omissions(arguments.restart).iter().for_each(|omission| out.warn_incomplete(omission));
+    plan.omissions().iter().for_each(|omission| out.warn_incomplete(omission));
     let summary = plan.summary(arguments.dry_run);
     applied.and(printed.and_then(|()| out.show(&plan, |out| out.line(summary))))
 }
@@ -129,7 +129,7 @@ async fn report_remaining_faults(plan: &Plan, hosts: &Hosts, out: &mut Output) {
     let mut states = BTreeMap::new();
     for Host { name, address, admin, .. } in plan.hosts.iter().map(|planned| &hosts[&planned.name]) {
         match admin.host_state(address).await {
-            Ok(state) => states.extend(state.map(|state| (name.as_str(), state))),
+            Ok(state) => drop(states.insert(name.as_str(), state)),
             Err(error) => out.warn_incomplete(format_args!("host {name} cannot be checked: {error}")),
         }
     }

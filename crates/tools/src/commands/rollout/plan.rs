@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::maintenance::Assessment;
 use mqcontainer_protocol::body::reload::{Action, Reload, State, Step};
 use mqcontainer_protocol::body::restart::{HostState, Readiness, RestartCheck};
@@ -26,9 +25,8 @@ pub(super) struct Plan {
 #[derive(Debug, Serialize)]
 pub(super) struct HostPlan {
     pub name: String,
-    /// `None` for a release before 0.1.4.
     #[serde(skip)]
-    pub state: Option<HostState>,
+    pub state: HostState,
     pub reload: Reload,
     pub restart: Option<PlannedRestart>,
 }
@@ -61,7 +59,7 @@ struct Rank {
 
 impl HostPlan {
     pub(super) fn needs_restart(&self) -> bool {
-        self.state.is_some() && (self.reload.has_new_program || !self.reload.pending.is_empty())
+        self.reload.has_new_program || !self.reload.pending.is_empty()
     }
 
     pub(super) fn is_restarted(&self) -> bool {
@@ -83,7 +81,7 @@ impl HostPlan {
     }
 
     fn rank(&self) -> Rank {
-        let state = self.state.clone().unwrap_or_default();
+        let state = &self.state;
         let has = |action| self.reload.steps.iter().any(|step| step.action == action);
         Rank {
             is_ready: state.servers.values().all(|server| *server == Readiness::Ready),
@@ -106,9 +104,6 @@ impl HostPlan {
         }
         if lines.is_empty() {
             lines.push("no changes".to_owned());
-        }
-        if self.state.is_none() {
-            lines.push("[risk: it runs a release before 0.1.4, so its file cannot be compared]".to_owned());
         }
         lines
     }
@@ -155,28 +150,19 @@ impl Plan {
     /// Returns what the operator has to confirm, if anything.
     pub(super) fn question(&self) -> Option<String> {
         let risky = self.steps().filter(|step| !step.risks.is_empty()).count();
-        let unchecked = self.names(|host| host.state.is_none() && !host.reload.steps.is_empty());
         let skipped = self.unreachable.keys().filter(|_| self.steps().next().is_some());
         let mut actions = Vec::from_iter((risky > 0).then(|| format!("make {}", count(risky, "risky change"))));
-        actions.extend(unchecked.map(|names| format!("apply an unchecked file on {names}")));
         actions.extend(skipped.map(|name| format!("skip {name}")));
         actions.extend(self.names(|host| host.restart.is_some()).map(|names| format!("restart {names}")));
         (!actions.is_empty()).then(|| actions.join(" and "))
     }
 
     /// Returns what the command leaves to the operator.
-    pub(super) fn omissions(&self, wants_restarts: bool) -> Vec<String> {
+    pub(super) fn omissions(&self) -> Vec<String> {
         let skipped = self.unreachable.iter().map(|(name, error)| {
             format!("host {name} does not respond ({error}); start it with this file, or repeat the command if it runs")
         });
-        let old = self.names(|host| wants_restarts && host.state.is_none()).map(|names| {
-            format!(
-                "a release before 0.1.4 runs on {names}, and cannot restart itself; on one host at a time, run \
-                 {} and restart the container",
-                Advice::begin_maintenance()
-            )
-        });
-        skipped.chain(old).collect()
+        skipped.collect()
     }
 
     pub(super) fn summary(&self, is_dry_run: bool) -> String {

@@ -28,7 +28,7 @@ pub(super) async fn restart_all(plan: &mut Plan, hosts: &Hosts, out: &mut Output
     for planned in &mut plan.hosts {
         let host = &hosts[&planned.name];
         let Some(shown) = &planned.restart else {
-            if planned.state.as_ref().is_some_and(|state| state.is_in_maintenance) {
+            if planned.state.is_in_maintenance {
                 note_maintenance(host, out);
             }
             continue;
@@ -65,7 +65,7 @@ async fn restart(
     // A refusal should come before the maintenance, although the restart repeats these checks.
     host.confirmed_plan(planned, out).await?;
     admin.check_restart(address).await?;
-    let before = admin.host_state(address).await?.unwrap_or_default();
+    let before = admin.host_state(address).await?;
     let assessment = wait_for_others(host, &before, confirmed_risks, hosts, out).await?;
     admin.set_maintenance(address, &MaintenanceFields { is_on: true, ends_at_restart: true }).await?;
     out.note(format_args!("host {name} is in maintenance; if you interrupt this command, repeat it"));
@@ -104,7 +104,6 @@ async fn problem_of(other: &Host, stopping: &HostState) -> Option<String> {
     let Ok(state) = other.admin.host_state(&other.address).await else {
         return Some(format!("host {name} does not respond"));
     };
-    let state = state?;
     if state.activity != Activity::Serving {
         return Some(format!("host {name} is starting or reloading"));
     }
@@ -129,11 +128,9 @@ async fn wait_until_back(host: &Host, before: &HostState, out: &mut Output) -> R
     let (mut silence, mut start) = (Wait::new(SILENCE_TIMEOUT), Wait::new(READY_TIMEOUT));
     loop {
         let state = match host.admin.host_state(&host.address).await {
-            Ok(Some(state)) if state.incarnation != before.incarnation => state,
-            // An older release reports no state. The maintenance of the next host waits for its replicas.
-            Ok(None) => return Ok(()),
+            Ok(state) if state.incarnation != before.incarnation => state,
             Err(error) if !error.is_retryable() => return Err(error.into()),
-            Ok(Some(_)) | Err(_) => {
+            Ok(_) | Err(_) => {
                 let paused = silence.pause(format!("host {name} has not returned"), out).await;
                 paused
                     .map_err(|error| Error::Failed(format!("{error}; see its log, and start it if it has exited")))?;

@@ -101,7 +101,7 @@ async fn ask(host: &Host) -> Result<Answer, Error> {
         Err(error @ AdminError::Unreachable { .. }) => return Ok(Answer::Silent(error)),
         state => state?,
     };
-    let activity = state.as_ref().map_or(Activity::Serving, |state| state.activity);
+    let activity = state.activity;
     if matches!(activity, Activity::Starting | Activity::Restarting) {
         return Ok(Answer::Busy);
     }
@@ -111,7 +111,7 @@ async fn ask(host: &Host) -> Result<Answer, Error> {
         Err(Error::Admin(_)) if activity == Activity::Reloading => return Ok(Answer::Busy),
         plan => plan?,
     };
-    if state.is_some() && reload.file_digest.is_none() {
+    if reload.file_digest.is_none() {
         return Err(different_file(&reload));
     }
     Ok(Answer::Planned(Box::new(HostPlan { name: host.name.clone(), state, reload, restart: None })))

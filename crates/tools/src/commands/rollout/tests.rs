@@ -12,7 +12,7 @@ fn reload(action: Action, risks: &[&str]) -> Reload {
 }
 
 fn host(name: &str, action: Action, state: HostState) -> HostPlan {
-    HostPlan { name: name.to_owned(), state: Some(state), reload: reload(action, &[]), restart: None }
+    HostPlan { name: name.to_owned(), state, reload: reload(action, &[]), restart: None }
 }
 
 fn state(readiness: Readiness) -> HostState {

@@ -252,7 +252,7 @@ async fn serve(site: &Site<'_>, container: &Container<'_>, out: &mut Output) -> 
     }
     let mut wait = Wait::new(READY_TIMEOUT);
     loop {
-        let state = admin.host_state(address).await.ok().flatten();
+        let state = admin.host_state(address).await.ok();
         let state = state.filter(|it| Some(it.incarnation) != former_process && it.activity == Activity::Serving);
         let reason = match state.as_ref().map(|it| it.servers.values().find(|server| **server != Readiness::Ready)) {
             None => "the container is restarting".to_owned(),
@@ -274,7 +274,7 @@ impl Container<'_> {
             Err(AdminError::Unreachable { .. }) => Ok(None),
             state => {
                 self.admin.expect_host(self.address, host).await?;
-                Ok(state?)
+                Ok(Some(state?))
             }
         }
     }
