@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mqcontainer::config::Config;
-use mqcontainer::container;
-use mqcontainer::env::{Disk, SystemDisk};
-use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::store::{Append, NewMessage, Options, Progress, ReadMode, ReadRequest, Store};
+use mqcontainer::internal;
+use mqcontainer_config::Config;
+use mqcontainer_env::{Disk, SystemDisk};
+use mqcontainer_protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_store::{Append, NewMessage, Options, Progress, ReadMode, ReadRequest, Store};
 
 const MESSAGES: usize = 200_000;
 const QUEUES: i32 = 4;
@@ -114,7 +114,7 @@ fn options(root: &Path) -> Options {
         root.display()
     );
     let (mut config, _warnings) =
-        Config::load(&root.join("container.toml"), text.as_bytes(), &container::host_env()).unwrap();
+        Config::load(&root.join("container.toml"), text.as_bytes(), &internal::host_env()).unwrap();
     let broker = config.brokers.remove(0);
     Options::new(broker.store, broker.delay_levels)
 }

@@ -1,8 +1,8 @@
-//! `mqcontainer`: see [`mqcontainer::cli`].
+//! The program `mqcontainer`. Its command line is in `src/cli`.
 
 #[cfg(target_os = "linux")]
 fn main() -> std::process::ExitCode {
-    mqcontainer::cli::main()
+    mqcontainer::internal::main()
 }
 
 #[cfg(not(target_os = "linux"))]

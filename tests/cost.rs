@@ -27,11 +27,11 @@ use std::alloc::System;
 
 use bytes::BytesMut;
 use cost::stages;
-use mqcontainer::protocol::batch::{self, BatchMessage};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::{Command, Serialization};
-use mqcontainer::protocol::frame;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::batch::{self, BatchMessage};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::{Command, Serialization};
+use mqcontainer_protocol::frame;
+use mqcontainer_protocol::ids::QueueOffset;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use support::simulation::Simulation;
 use support::{TestClient, TestContainer, TestResult, broker_table, free_port};

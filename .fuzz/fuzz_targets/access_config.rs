@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::config::{Config, HostEnv};
+use mqcontainer_config::{Config, HostEnv};
 
 /// Keys whose values have a syntax of their own, or name a file that has one.
 const KEYS: [&str; 10] = [

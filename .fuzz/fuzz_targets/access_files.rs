@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::auth::{AccessTable, AddressList, PlainAcl, ResourcePattern};
+use mqcontainer_auth::{AccessTable, AddressList, PlainAcl, ResourcePattern};
 
 fuzz_target!(|text: &str| {
     let migrated = PlainAcl::parse([("plain_acl.yml", text)]).ok().map(|acl| acl.migrate().0);

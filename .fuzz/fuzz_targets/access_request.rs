@@ -4,9 +4,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::auth::{Credentials, Signature, required_rights};
-use mqcontainer::protocol::frame;
-use mqcontainer::protocol::requests::Port;
+use mqcontainer_auth::{Credentials, Signature, required_rights};
+use mqcontainer_protocol::frame;
+use mqcontainer_protocol::requests::Port;
 
 fuzz_target!(|bytes: &[u8]| {
     let credentials = Credentials::new("user", "secret");

@@ -4,4 +4,4 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| mqcontainer::store::exercise_archive_decoders(bytes));
+fuzz_target!(|bytes: &[u8]| mqcontainer_store::exercise_archive_decoders(bytes));

@@ -4,8 +4,8 @@
 
 use bytes::BytesMut;
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::protocol::auto_switch::{MasterFrame, SlaveFrame};
-use mqcontainer::protocol::body::log_sample::LogSample;
+use mqcontainer_protocol::auto_switch::{MasterFrame, SlaveFrame};
+use mqcontainer_protocol::body::log_sample::LogSample;
 
 fuzz_target!(|bytes: &[u8]| {
     if let Some(sample) = LogSample::decode(bytes) {

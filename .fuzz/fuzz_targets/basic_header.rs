@@ -5,7 +5,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::auth::{Credentials, parse_basic_header};
+use mqcontainer_auth::{Credentials, parse_basic_header};
 
 fuzz_target!(|text: &str| {
     if let Some(credentials) = parse_basic_header(text) {

@@ -4,10 +4,10 @@
 
 use bytes::BytesMut;
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::protocol::body::progress::ConsumeStats;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::frame::{self, FrameError};
-use mqcontainer::protocol::json;
+use mqcontainer_protocol::body::progress::ConsumeStats;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::frame::{self, FrameError};
+use mqcontainer_protocol::json;
 
 fn decode_all(input: &mut BytesMut, frames: &mut Vec<Command>) -> Result<(), FrameError> {
     loop {

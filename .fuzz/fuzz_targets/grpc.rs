@@ -4,10 +4,10 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::proxy::grpc::authority::HeaderRewriter;
-use mqcontainer::proxy::grpc::frames::{self, FrameDecoder, FrameError};
-use mqcontainer::proxy::grpc::metadata::PendingMetadata;
-use mqcontainer::proxy::{Receipt, TransactionId};
+use mqcontainer_proxy::grpc::authority::HeaderRewriter;
+use mqcontainer_proxy::grpc::frames::{self, FrameDecoder, FrameError};
+use mqcontainer_proxy::grpc::metadata::PendingMetadata;
+use mqcontainer_proxy::{Receipt, TransactionId};
 
 /// Decodes gRPC messages of at most 1 KiB from `bytes`, which arrive in chunks of `chunk_bytes`.
 fn messages(bytes: &[u8], chunk_bytes: usize) -> Result<Vec<Bytes>, FrameError> {

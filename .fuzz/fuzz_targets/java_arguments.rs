@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::java_commands::arguments::{Arguments, BROKER_WITH_PROXY};
+use mqcontainer::internal::{Arguments, BROKER_WITH_PROXY};
 
 fuzz_target!(|line: &str| {
     let words: Vec<String> = line.split('\0').map(str::to_owned).collect();

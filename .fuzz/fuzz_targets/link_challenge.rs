@@ -4,9 +4,9 @@
 
 use futures_util::FutureExt;
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::auth::Credentials;
-use mqcontainer::env::SystemEntropy;
-use mqcontainer::replication::link::challenge::{run_as_acceptor, run_as_dialer};
+use mqcontainer_auth::Credentials;
+use mqcontainer_env::SystemEntropy;
+use mqcontainer_replication::link::challenge::{run_as_acceptor, run_as_dialer};
 
 /// The length of the acceptor's preamble and nonce, which it sends before the dialer has proved anything.
 const GREETING_BYTES: usize = 8 + 32;

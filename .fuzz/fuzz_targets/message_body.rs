@@ -4,7 +4,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use mqcontainer::admin::Compression;
-use mqcontainer::tools::commands::escape;
+use mqcontainer_tools::commands::escape;
 
 const BYTES_MAX: usize = 1 << 16;
 

@@ -4,7 +4,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::protocol::networks::NetworkAddresses;
+use mqcontainer_protocol::networks::NetworkAddresses;
 
 fuzz_target!(|text: &str| {
     if let Ok(addresses) = NetworkAddresses::parse(text.split(';'), Some(10_911)) {

@@ -3,9 +3,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::protocol::headers::pop::PopResponse;
-use mqcontainer::protocol::ids::{QueueId, QueueOffset};
-use mqcontainer::protocol::pop::{Handle, Receipts};
+use mqcontainer_protocol::headers::pop::PopResponse;
+use mqcontainer_protocol::ids::{QueueId, QueueOffset};
+use mqcontainer_protocol::pop::{Handle, Receipts};
 
 fuzz_target!(|text: &str| {
     let mut parts = text.split('\0');

@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::remoting::proxy_header::{HeaderDetection, detect};
+use mqcontainer_remoting::proxy_header::{HeaderDetection, detect};
 
 fuzz_target!(|bytes: &[u8]| {
     let whole = detect(bytes);

@@ -4,8 +4,8 @@
 
 use bytes::BytesMut;
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::protocol::record::{self, BodyCrc, MAGIC_V1, MAGIC_V2, RecordFrame, RecordView};
-use mqcontainer::protocol::{batch, properties};
+use mqcontainer_protocol::record::{self, BodyCrc, MAGIC_V1, MAGIC_V2, RecordFrame, RecordView};
+use mqcontainer_protocol::{batch, properties};
 
 fuzz_target!(|bytes: &[u8]| {
     let _any_count = batch::messages(bytes).count();
@@ -29,8 +29,8 @@ fn check_round_trip(bytes: &[u8]) {
     assert_eq!(view.bytes, &bytes[..view.bytes.len()]);
     assert_eq!(RecordFrame::parse(view.bytes).map(|frame| frame.body), Some(view.body));
     let _any_count = properties::pairs(view.properties).count();
-    let list = mqcontainer::protocol::lmq::dispatch_list(view.properties).unwrap_or_default();
-    assert!(mqcontainer::protocol::lmq::stored_offsets(list, view.properties).all(|(_, offset)| offset.0 >= 0));
+    let list = mqcontainer_protocol::lmq::dispatch_list(view.properties).unwrap_or_default();
+    assert!(mqcontainer_protocol::lmq::stored_offsets(list, view.properties).all(|(_, offset)| offset.0 >= 0));
     let mut encoded = BytesMut::new();
     assert!(record::encode(&view.to_new(), &mut encoded).is_ok());
     record::patch(&mut encoded, view.queue_offset, view.physical_offset, view.store_timestamp);

@@ -4,8 +4,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::protocol::recall::RecallHandle;
-use mqcontainer::store::timers::{ExternalProgress, TimerProgress};
+use mqcontainer_protocol::recall::RecallHandle;
+use mqcontainer_store::timers::{ExternalProgress, TimerProgress};
 
 fuzz_target!(|bytes: &[u8]| {
     if let Ok(handle) = RecallHandle::decode(&String::from_utf8_lossy(bytes)) {

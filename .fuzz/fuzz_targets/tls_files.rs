@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::remoting::{TlsClient, TlsClientOptions, TlsIdentity};
+use mqcontainer_remoting::{TlsClient, TlsClientOptions, TlsIdentity};
 
 fuzz_target!(|content: &[u8]| {
     let file = tempfile::NamedTempFile::new().unwrap();

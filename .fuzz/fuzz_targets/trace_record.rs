@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::protocol::trace_record::parse_all;
+use mqcontainer_protocol::trace_record::parse_all;
 
 fuzz_target!(|bytes: &[u8]| {
     for record in parse_all(&String::from_utf8_lossy(bytes)).flatten() {

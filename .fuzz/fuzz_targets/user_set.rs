@@ -3,8 +3,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use mqcontainer::auth::AccessTable;
-use mqcontainer::auth::user_set::merge_user_sets;
+use mqcontainer_auth::AccessTable;
+use mqcontainer_auth::user_set::merge_user_sets;
 
 fuzz_target!(|json: &[u8]| {
     if let Some(table) = merge_user_sets(&[json, json]) {

@@ -65,7 +65,7 @@ fn run(options: &Options) -> Result {
     if !options.mix_revisions {
         results.discard_other_revisions(&revision, options.parts.is_empty())?;
     }
-    mqcontainer::env::raise_file_limit();
+    mqcontainer_env::raise_file_limit();
     let mut suite = Suite::new(options.clone());
     let (mut summary, mut has_failures) = (String::new(), false);
     let mut has_regression = false;

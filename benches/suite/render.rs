@@ -4,8 +4,8 @@
 use std::fs;
 use std::path::Path;
 
-use mqcontainer::bench::chart::{self, BarPanel, Chart, LegendEntry};
-use mqcontainer::bench::stats::{Spread, median};
+use mqcontainer_tools::bench::chart::{self, BarPanel, Chart, LegendEntry};
+use mqcontainer_tools::bench::stats::{Spread, median};
 
 use crate::Result;
 use crate::parts::{self, HEADLINE, PARTS, Part, regression};

@@ -1,7 +1,7 @@
 //! The results of the part `curve` by number of brokers: a line chart, and a table of ratios.
 
-use mqcontainer::bench::chart::{BLUE, Chart, LIGHT_BLUE, LegendEntry, LinePanel};
-use mqcontainer::bench::stats::Spread;
+use mqcontainer_tools::bench::chart::{BLUE, Chart, LIGHT_BLUE, LegendEntry, LinePanel};
+use mqcontainer_tools::bench::stats::Spread;
 
 use crate::parts::curve::{self, BROKER_COUNTS, DOWNTIME, ONE_PROCESS, PROCESS_EACH, STOPPED_BROKERS};
 use crate::results::{CPU, MEMORY, P99, Results};

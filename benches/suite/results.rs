@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use mqcontainer::bench::stats;
+use mqcontainer_tools::bench::stats;
 use serde::{Deserialize, Serialize};
 
 use crate::Result;

@@ -42,7 +42,7 @@ pub(super) fn load_config(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<(C
     let Configuration { config, warnings } = match (host_env.read)(path) {
         Err(error) if file.path.is_none() && error.kind() == io::ErrorKind::NotFound => Configuration::read(
             Path::new(mqcontainer_config::BUILT_IN_NAME),
-            crate::config::BUILT_IN.as_bytes(),
+            super::BUILT_IN.as_bytes(),
             file.host,
             host_env,
         )?,

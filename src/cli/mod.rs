@@ -35,6 +35,10 @@ use crate::container::{self, Outcome, ProcessOptions};
 use crate::dev;
 use crate::java_commands::{self, CommandOutcome};
 
+/// The configuration used when there is no `container.toml`: a NameServer, a master with its slave and a DLedger
+/// group on loopback.
+pub const BUILT_IN: &str = include_str!("../../container.toml");
+
 /// The configuration is invalid, or its store directories do not match it. The same code also reports an invalid log
 /// filter, a failed `health` check, output that could not be written, and a Java command (such as `mqbroker` or
 /// `mqshutdown`) that fails without running a server.
@@ -169,7 +173,7 @@ pub fn main() -> ExitCode {
         Command::Check { keys: true, .. } => print(&mqcontainer_config::document()),
         Command::Check { ignored_keys: true, .. } => print(&mqcontainer_config::ignored_keys()),
         Command::Check { metrics: true, .. } => print(&catalogue::metrics_reference()),
-        Command::Check { built_in: true, .. } => print(crate::config::BUILT_IN),
+        Command::Check { built_in: true, .. } => print(BUILT_IN),
         Command::Check { expand: true, .. } => expand(file),
         Command::Check { skip_bucket, .. } => check(file, skip_bucket),
         Command::Reload(arguments) if arguments.all => reload_all(&arguments, file, log_filter),
@@ -210,16 +214,9 @@ fn host_option() -> Arg {
     Arg::new("host").long("host").value_name("NAME").global(true).help(HOST_HELP)
 }
 
-/// Returns the file of a `-c` after `bench`. Earlier releases ignored that option, so a missing file is no error, except
-/// for `bench colocated`, whose report would otherwise name a file that it has not measured.
+/// Returns the file of a `-c` after `bench`.
 fn config_after_bench(matches: &ArgMatches) -> Option<&Path> {
-    let matches = matches.subcommand_matches("bench")?;
-    let path: &PathBuf = matches.get_one(BENCH_CONFIG_ARG_ID)?;
-    if matches!(path.try_exists(), Ok(false)) && matches.subcommand_name() != Some("colocated") {
-        logs::print_warning(&format!("-c after bench has no effect, because {} does not exist", path.display()));
-        return None;
-    }
-    Some(path)
+    matches.subcommand_matches("bench")?.get_one::<PathBuf>(BENCH_CONFIG_ARG_ID).map(PathBuf::as_path)
 }
 
 /// Runs a shell command. If its arguments name no NameServer, it uses the cluster of the local configuration.

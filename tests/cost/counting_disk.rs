@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use mqcontainer::env::testing::HostDisk;
-use mqcontainer::env::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, SpacePool, Volume};
+use mqcontainer_env::testing::HostDisk;
+use mqcontainer_env::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, SpacePool, Volume};
 
 #[derive(Default)]
 pub struct Counter(AtomicU64);

@@ -1,8 +1,8 @@
 //! The cost of one message at a low rate through the Proxy: a push consumer's long poll waits, a producer sends, and the
 //! consumer acknowledges. No two messages share any work. The allocations include those of the client.
 
-use mqcontainer::env::let_others_run;
-use mqcontainer::proxy::api::{Code, Message};
+use mqcontainer_env::let_others_run;
+use mqcontainer_proxy::api::{Code, Message};
 
 use crate::HeapStats;
 use crate::support::grpc::{Client, TOPIC, message, push_poll};

@@ -4,17 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::broker::basics::scan::Scan;
-use mqcontainer::broker::engine::core::{Client, Core};
-use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
-use mqcontainer::broker::messages::action::{Action, MetadataFile, RequestId};
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::env::{Computation, Disk, SystemDisk};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::Now;
-use mqcontainer::remoting::ConnectionId;
-use mqcontainer::store::{Job, Progress};
+use mqcontainer_broker::basics::scan::Scan;
+use mqcontainer_broker::engine::core::{Client, Core};
+use mqcontainer_broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
+use mqcontainer_broker::messages::action::{Action, MetadataFile, RequestId};
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_env::{Computation, Disk, SystemDisk};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::Now;
+use mqcontainer_remoting::ConnectionId;
+use mqcontainer_store::{Job, Progress};
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
 
@@ -194,7 +194,7 @@ impl Broker {
         let (dir, now) = (tempfile::tempdir().unwrap(), Now::default());
         let config = Arc::new(support::store::broker(dir.path(), crate::ASYNC_FLUSH).unwrap());
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
-        let (store, core) = mqcontainer::broker::open(&config, &disk, now, 1, &Progress::default()).unwrap();
+        let (store, core) = mqcontainer_broker::open(&config, &disk, now, 1, &Progress::default()).unwrap();
         let (machine, inputs, host) = (Machine::new(store, core), Inputs::default(), RecordingHost::default());
         Broker { machine, inputs, host, now, next_request_id: 0, turn_bytes: 0, _dir: dir }
     }

@@ -1,7 +1,7 @@
 //! What the remoting Proxy adds to the cost of a batch of sends, for a broker in its own process and in another one.
 
-use mqcontainer::env::Tasks;
-use mqcontainer::protocol::frame;
+use mqcontainer_env::Tasks;
+use mqcontainer_protocol::frame;
 
 use super::segments::SentSegments;
 use crate::support::simulation::Simulation;

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use mqcontainer::BrokerStatus;
-use mqcontainer::env::Tasks;
-use mqcontainer::protocol::command::Serialization;
-use mqcontainer::protocol::ids::BrokerId;
+use mqcontainer_env::Tasks;
+use mqcontainer_protocol::command::Serialization;
+use mqcontainer_protocol::ids::BrokerId;
 
 use super::segments::SentSegments;
 use crate::support::simulation::Simulation;

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use mqcontainer::env::{Disk, SystemDisk};
-use mqcontainer::protocol::command::{Command, ExtFields};
-use mqcontainer::protocol::frame;
-use mqcontainer::protocol::ids::{Millis, Now, QueueId, QueueOffset};
-use mqcontainer::store::{Append, NewMessage, Progress, ReadMode, ReadRequest, Store};
+use mqcontainer_env::{Disk, SystemDisk};
+use mqcontainer_protocol::command::{Command, ExtFields};
+use mqcontainer_protocol::frame;
+use mqcontainer_protocol::ids::{Millis, Now, QueueId, QueueOffset};
+use mqcontainer_store::{Append, NewMessage, Progress, ReadMode, ReadRequest, Store};
 
 use crate::HeapStats;
 use crate::support;

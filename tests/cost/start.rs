@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use mqcontainer::env::Env;
-use mqcontainer::env::testing::HostDisk;
+use mqcontainer_env::Env;
+use mqcontainer_env::testing::HostDisk;
 use tempfile::TempDir;
 
 use super::counting_disk::{Counters, Counting};

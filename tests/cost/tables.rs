@@ -5,22 +5,22 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::broker::FetchedTable;
-use mqcontainer::broker::engine::core::{Client, Core};
-use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
-use mqcontainer::broker::messages::action::{Action, MetadataFile, RequestId};
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::broker::tables::metadata::topics::TopicsFile;
-use mqcontainer::broker::tables::offsets::ConsumerOffsets;
-use mqcontainer::env::{Computation, Disk, SystemDisk};
-use mqcontainer::protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupList};
-use mqcontainer::protocol::body::topic::{TopicConfig, TopicConfigList};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::{Millis, Now, QueueId, QueueOffset};
-use mqcontainer::protocol::json;
-use mqcontainer::remoting::ConnectionId;
-use mqcontainer::store::{Job, Progress};
+use mqcontainer_broker::FetchedTable;
+use mqcontainer_broker::engine::core::{Client, Core};
+use mqcontainer_broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
+use mqcontainer_broker::messages::action::{Action, MetadataFile, RequestId};
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_broker::tables::metadata::topics::TopicsFile;
+use mqcontainer_broker::tables::offsets::ConsumerOffsets;
+use mqcontainer_env::{Computation, Disk, SystemDisk};
+use mqcontainer_protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupList};
+use mqcontainer_protocol::body::topic::{TopicConfig, TopicConfigList};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::{Millis, Now, QueueId, QueueOffset};
+use mqcontainer_protocol::json;
+use mqcontainer_remoting::ConnectionId;
+use mqcontainer_store::{Job, Progress};
 
 use crate::stages::allocated;
 use crate::support;
@@ -74,7 +74,7 @@ impl Broker {
     fn open(root: &Path, config_lines: &str) -> Broker {
         let config = Arc::new(support::store::broker(root, &format!("{}{config_lines}", crate::ASYNC_FLUSH)).unwrap());
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
-        let (store, core) = mqcontainer::broker::open(&config, &disk, Now::default(), 1, &Progress::default()).unwrap();
+        let (store, core) = mqcontainer_broker::open(&config, &disk, Now::default(), 1, &Progress::default()).unwrap();
         Broker { machine: Machine::new(store, core), host: RecordingHost::default(), seconds: 0, last_id: 0 }
     }
 

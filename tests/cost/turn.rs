@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use mqcontainer::broker::engine::core::{Client, Core};
-use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
-use mqcontainer::broker::messages::action::{Action, MetadataFile, RequestId};
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::env::{Computation, Disk, SystemDisk};
-use mqcontainer::protocol::batch::{self, BatchMessage};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::Now;
-use mqcontainer::remoting::{ConnectionId, LazyResponse};
-use mqcontainer::store::{Job, Progress};
+use mqcontainer_broker::engine::core::{Client, Core};
+use mqcontainer_broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
+use mqcontainer_broker::messages::action::{Action, MetadataFile, RequestId};
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_env::{Computation, Disk, SystemDisk};
+use mqcontainer_protocol::batch::{self, BatchMessage};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::Now;
+use mqcontainer_remoting::{ConnectionId, LazyResponse};
+use mqcontainer_store::{Job, Progress};
 
 use crate::stages::{StageCost, allocated, measure_stage};
 use crate::{BODY_BYTES, PROPERTIES, ROUNDS, TOPIC, support};
@@ -67,7 +67,7 @@ pub fn measure(root: &Path) -> [StageCost; 2] {
 fn measure_turns(name: &'static str, budget: (f64, f64), root: &Path, sends: &[Command]) -> StageCost {
     let (config, now) = (Arc::new(support::store::broker(root, crate::ASYNC_FLUSH).unwrap()), Now::default());
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
-    let (store, core) = mqcontainer::broker::open(&config, &disk, now, 1, &Progress::default()).unwrap();
+    let (store, core) = mqcontainer_broker::open(&config, &disk, now, 1, &Progress::default()).unwrap();
     let (mut machine, mut inputs, mut host) = (Machine::new(store, core), Inputs::default(), CountingHost::default());
     let client = Client { connection: ConnectionId(1), remote: ([127, 0, 0, 1], 40_000).into() };
     let mut ids = (0..).map(RequestId);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use mqcontainer::env::ObjectStore;
+use mqcontainer_env::ObjectStore;
 
 use crate::site::{BROKER_NAMES, Site};
 use crate::support::archive::{

@@ -1,10 +1,10 @@
 //! What a host does, and reports, when it loses some or all of the others. The stock clients' side is in
 //! `tests/interop/moving_masters/partitions.rs`.
 
-use mqcontainer::protocol::codes::{language, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::namesrv::route_query;
-use mqcontainer::protocol::topic_name::SELF_TEST;
+use mqcontainer_protocol::codes::{language, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::namesrv::route_query;
+use mqcontainer_protocol::topic_name::SELF_TEST;
 use serde_json::Value;
 use tokio::time::error::Elapsed;
 

@@ -5,7 +5,7 @@
 use std::fs;
 use std::time::Duration;
 
-use mqcontainer::quorum::founding::FOUNDING_WAIT;
+use mqcontainer_quorum::founding::FOUNDING_WAIT;
 
 use crate::support::cluster::{Cluster, Host, Mode};
 use crate::support::shell::Shell;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use mqcontainer::env::{TaskKind, Tasks, let_others_run};
+use mqcontainer_env::{TaskKind, Tasks, let_others_run};
 use rustix::process::{getpriority_process, setpriority_process};
 use rustix::thread::{CpuSet, gettid, sched_getcpu, sched_setaffinity};
 use tokio_util::sync::CancellationToken;

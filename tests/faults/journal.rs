@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::offset::{MaxOffsetRequest, OffsetResponse};
-use mqcontainer::protocol::headers::pull::PullRequest;
-use mqcontainer::protocol::ids::{QueueId, QueueOffset};
-use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::offset::{MaxOffsetRequest, OffsetResponse};
+use mqcontainer_protocol::headers::pull::PullRequest;
+use mqcontainer_protocol::ids::{QueueId, QueueOffset};
+use mqcontainer_protocol::record::{BodyCrc, records};
 use tokio::sync::watch;
 
 use crate::support::{DEADLINE, TestClient, TestResult, until};

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use mqcontainer::protocol::batch::{self, BatchMessage};
-use mqcontainer::protocol::body::topic::TopicConfig;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::send::{SendRequest, SendResponse};
-use mqcontainer::protocol::headers::topic_admin::{CreateTopicRequest, TopicRequest};
-use mqcontainer::protocol::ids::{Millis, QueueId};
-use mqcontainer::protocol::json;
+use mqcontainer_protocol::batch::{self, BatchMessage};
+use mqcontainer_protocol::body::topic::TopicConfig;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::send::{SendRequest, SendResponse};
+use mqcontainer_protocol::headers::topic_admin::{CreateTopicRequest, TopicRequest};
+use mqcontainer_protocol::ids::{Millis, QueueId};
+use mqcontainer_protocol::json;
 use tokio::task::JoinHandle;
 
 use crate::journal::{AckedMessage, Journal, Queue};

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use mqcontainer::protocol::command::Command;
-use mqcontainer::remoting::Limits;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_remoting::Limits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use mqcontainer::Credentials;
-use mqcontainer::protocol::codes::{request, response, version};
-use mqcontainer::protocol::command::{Command, FLAG_RESPONSE};
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::codes::{request, response, version};
+use mqcontainer_protocol::command::{Command, FLAG_RESPONSE};
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::record::{BodyCrc, records};
 use serde_json::{Value, json};
 
 use crate::support::cluster::{Cluster, Mode};

@@ -1,6 +1,6 @@
 //! A Proxy that stops while gRPC consumers are polling.
 
-use mqcontainer::proxy::api::Code;
+use mqcontainer_proxy::api::Code;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::cluster::{Cluster, Mode};

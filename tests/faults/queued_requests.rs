@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mqcontainer::container::{Serving, State};
-use mqcontainer::env::Env;
-use mqcontainer::ports::Lane;
-use mqcontainer::protocol::body::heartbeat::{ConsumerData, HeartbeatData};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::remoting::CloseReason;
+use mqcontainer::State;
+use mqcontainer::types::Serving;
+use mqcontainer_env::Env;
+use mqcontainer_ports::Lane;
+use mqcontainer_protocol::body::heartbeat::{ConsumerData, HeartbeatData};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_remoting::CloseReason;
 use tokio::task::JoinHandle;
 
 use crate::support::faulty_disk::{Faults, FaultyDisk};

@@ -1,10 +1,10 @@
 //! The routes that stock clients and tools get while NameServers restart and masters are elected.
 
-use mqcontainer::protocol::body::route::TopicRouteData;
-use mqcontainer::protocol::codes::{language, version};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::namesrv::route_query;
-use mqcontainer::protocol::json;
+use mqcontainer_protocol::body::route::TopicRouteData;
+use mqcontainer_protocol::codes::{language, version};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::namesrv::route_query;
+use mqcontainer_protocol::json;
 
 use crate::support::cluster::{Cluster, Mode};
 use crate::support::raw_connection::RawConnection;

@@ -10,11 +10,11 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::properties;
-use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::properties;
+use mqcontainer_protocol::record::{BodyCrc, records};
 use serde_json::json;
 
 use crate::archive::expire_logs;

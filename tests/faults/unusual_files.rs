@@ -5,9 +5,9 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 use std::process::Command as Program;
 
-use mqcontainer::env::{Disk, SystemDisk};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
+use mqcontainer_env::{Disk, SystemDisk};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 
 use crate::disk;
 use crate::support::namespaces::run_isolated;

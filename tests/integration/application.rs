@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::ids::QueueOffset;
 use tokio::task::JoinHandle;
 
 use crate::support::{DEADLINE, TestClient, until};

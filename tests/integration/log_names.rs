@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::process::Command;
 
-use mqcontainer::observe::build_info::{STORE_FORMAT, VERSION};
+use mqcontainer_observe::build_info::{STORE_FORMAT, VERSION};
 
 use crate::support::process::Process;
 use crate::support::{TestResult, configuration, free_port, member_tables, until};

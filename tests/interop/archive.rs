@@ -5,8 +5,8 @@ use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::ids::QueueOffset;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 

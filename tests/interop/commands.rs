@@ -1,8 +1,8 @@
 //! Tests of mqcontainer's shell commands (such as `send`, `read` and `topic`) with the stock Java client, against Java
 //! brokers and against mqcontainer. `Shell` runs one command line, and `expect` checks its exit code and error text.
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 use serde_json::{Value, json};
 
 use crate::access::users::ACCESS;

@@ -6,14 +6,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use mqcontainer::protocol::codes::request::{
+use mqcontainer_protocol::codes::request::{
     CONTROLLER_ELECT_MASTER, CONTROLLER_GET_NEXT_BROKER_ID, CONTROLLER_GET_REPLICA_INFO,
     CONTROLLER_GET_SYNC_STATE_DATA, EXCHANGE_BROKER_HA_INFO,
 };
-use mqcontainer::protocol::codes::response::{CONTROLLER_MASTER_STILL_EXIST, SUCCESS};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::json::from_java;
+use mqcontainer_protocol::codes::response::{CONTROLLER_MASTER_STILL_EXIST, SUCCESS};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::json::from_java;
 use serde_json::Value;
 
 use crate::run::{self, ClientProgram};

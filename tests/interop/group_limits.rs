@@ -4,7 +4,7 @@
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
+use mqcontainer_protocol::body::group::SubscriptionGroupConfig;
 
 use crate::grpc::client::ClientProcess;
 use crate::grpc::deployment::{Deployment, Layout, eventually};

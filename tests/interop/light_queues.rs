@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::json;
-use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::json;
+use mqcontainer_protocol::record::{BodyCrc, records};
 
 use crate::server::{Broker, Implementation};
 use crate::store_swap::start;

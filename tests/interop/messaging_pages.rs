@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use mqcontainer::protocol::properties;
+use mqcontainer_protocol::properties;
 use tokio::runtime::Runtime;
 
 use crate::grpc::client::{Client, ClientProcess, LONG_INVISIBLE_SECS};

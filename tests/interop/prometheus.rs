@@ -17,12 +17,12 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mqcontainer::env::ChildProcess;
-use mqcontainer::observe::catalogue::{self, Family, Kind};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command as Request;
-use mqcontainer::protocol::headers::send::{SendBackRequest, SendResponse};
-use mqcontainer::protocol::message_id;
+use mqcontainer_env::ChildProcess;
+use mqcontainer_observe::catalogue::{self, Family, Kind};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command as Request;
+use mqcontainer_protocol::headers::send::{SendBackRequest, SendResponse};
+use mqcontainer_protocol::message_id;
 use serde_json::Value;
 
 use crate::server::{free_ports, skip_with_java_peer};

@@ -7,11 +7,11 @@
 use std::io::{Seek, Write};
 use std::process::Command;
 
-use mqcontainer::observe::catalogue::{self, Kind, Scope};
-use mqcontainer::observe::exposition::{Buckets, Exposition, Format, OwnerLabels, ScrapeResponse};
-use mqcontainer::observe::recorder::ProcessMetrics;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command as Request;
+use mqcontainer_observe::catalogue::{self, Kind, Scope};
+use mqcontainer_observe::exposition::{Buckets, Exposition, Format, OwnerLabels, ScrapeResponse};
+use mqcontainer_observe::recorder::ProcessMetrics;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command as Request;
 
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, until};
 use crate::toolchain;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 
 use crate::run::ClientProgram;
 use crate::server::{Broker, Server, skip_with_java_peer};

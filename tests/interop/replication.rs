@@ -103,7 +103,7 @@ fn await_same_metadata(master_broker: &Broker, slave_broker: &Broker, servers: &
         // The file may not exist if the table has always been empty.
         let names = |broker: &Broker| -> BTreeSet<String> {
             let content = fs::read(broker.store.join("config").join(file)).unwrap_or_default();
-            let content: serde_json::Value = mqcontainer::protocol::json::from_java(&content).unwrap_or_default();
+            let content: serde_json::Value = mqcontainer_protocol::json::from_java(&content).unwrap_or_default();
             content[table].as_object().into_iter().flat_map(|table| table.keys().cloned()).collect()
         };
         loop {

@@ -174,7 +174,7 @@ impl Server {
     pub fn with_built_in_config() -> Server {
         let temp_dir = tempfile::tempdir().unwrap();
         let directory = temp_dir.path().to_owned();
-        let (text, mut port_map) = (mqcontainer::config::BUILT_IN, BTreeMap::new());
+        let (text, mut port_map) = (mqcontainer::internal::BUILT_IN, BTreeMap::new());
         // Chooses a free port to replace `port`. `port_offsets` has the same meaning as in `free_ports`.
         let mut remap = |port: u16, port_offsets: &[i32]| {
             let free = free_ports(port_offsets);

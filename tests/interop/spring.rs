@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use mqcontainer::env::ChildProcess;
+use mqcontainer_env::ChildProcess;
 
 use crate::support::shell::{Exited, Shell};
 use crate::support::until;

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use mqcontainer::protocol::properties;
-use mqcontainer::protocol::sql92::{Filter, Incomparable};
+use mqcontainer_protocol::properties;
+use mqcontainer_protocol::sql92::{Filter, Incomparable};
 
 use crate::support::rng::SeededRng;
 use crate::{run, server, toolchain};

@@ -6,8 +6,8 @@
 
 use std::path::Path;
 
-use mqcontainer::protocol::record::{self, BodyCrc};
-use mqcontainer::store::{Checksum, verify_checksum};
+use mqcontainer_protocol::record::{self, BodyCrc};
+use mqcontainer_store::{Checksum, verify_checksum};
 use serde_json::{Value, json};
 
 use crate::server::{Broker, Implementation, Server, implementation_under_test};

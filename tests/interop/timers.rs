@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use mqcontainer::protocol::body::timer::TimerCheckpoint;
+use mqcontainer_protocol::body::timer::TimerCheckpoint;
 
 use crate::run::{self, ClientProgram};
 use crate::server::{self, Broker, Implementation, Server};

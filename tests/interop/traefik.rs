@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use mqcontainer::proxy::api::{ClientType, Code, Message, telemetry_command};
 use mqcontainer::{Configuration, Container};
+use mqcontainer_proxy::api::{ClientType, Code, Message, telemetry_command};
 
 use crate::run::KillOnDrop;
 use crate::server::skip_with_java_peer;

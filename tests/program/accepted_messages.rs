@@ -5,12 +5,12 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 use flate2::write::GzEncoder;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::frame::MAX_FRAME;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::record::{BodyCrc, records};
-use mqcontainer::proxy::api::{Encoding, Message};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::frame::MAX_FRAME;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::record::{BodyCrc, records};
+use mqcontainer_proxy::api::{Encoding, Message};
 use serde_json::{Value, json};
 
 use crate::support::cluster::{Cluster, Mode};

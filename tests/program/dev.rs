@@ -6,8 +6,8 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use mqcontainer::protocol::ids::Millis;
-use mqcontainer::proxy::api::{
+use mqcontainer_protocol::ids::Millis;
+use mqcontainer_proxy::api::{
     ClientType, Code, FilterType, LiteSubscriptionAction, MessageType, SyncLiteSubscriptionRequest,
     TransactionResolution,
 };

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command as Program};
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::proxy::api::*;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_proxy::api::*;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use mqcontainer::config::keys::Section;
+use mqcontainer_config::keys::Section;
 
 use super::source_rules::{Source, product_sources};
 

@@ -15,8 +15,8 @@ use std::sync::Mutex;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use mqcontainer::config;
-use mqcontainer::observe::catalogue;
+use mqcontainer_config as config;
+use mqcontainer_observe::catalogue;
 
 use super::source_rules::product_sources;
 

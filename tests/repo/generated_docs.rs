@@ -9,8 +9,9 @@
 use std::path::Path;
 use std::{env, fs};
 
-use mqcontainer::observe::catalogue;
-use mqcontainer::{Container, config};
+use mqcontainer::Container;
+use mqcontainer_config as config;
+use mqcontainer_observe::catalogue;
 
 use super::documentation::help;
 use super::source_rules::sources;

@@ -19,10 +19,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use crate::support::rng::SeededRng;
-use mqcontainer::env::{
+use mqcontainer_env::{
     DeviceId, DirEntry, Disk, DiskSpace, File, Freeing, Inodes, LockGuard, OpenMode, PoolId, SpacePool, Volume,
 };
-use mqcontainer::protocol::record::RecordHeader;
+use mqcontainer_protocol::record::RecordHeader;
 
 const SECTOR_BYTES: usize = 512;
 const PAGE_BYTES: usize = 4_096;

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::record::{BodyCrc, RecordError, RecordView};
-use mqcontainer::store::{ReadMode, View};
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::record::{BodyCrc, RecordError, RecordView};
+use mqcontainer_store::{ReadMode, View};
 
 /// The broker settings that enable light queues.
 pub const CONFIG_LINES: &str = "enableLmq = true\nenableMultiDispatch = true";

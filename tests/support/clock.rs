@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use mqcontainer::env::{Clock, SystemClock};
+use mqcontainer_env::{Clock, SystemClock};
 
 use crate::simulation;
 

@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use mqcontainer::env::Tasks;
-use mqcontainer::protocol::body::heartbeat::{ConsumerData, HeartbeatData, SubscriptionData};
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::json;
-use mqcontainer::protocol::record::{BodyCrc, records};
-use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, Transport};
+use mqcontainer_env::Tasks;
+use mqcontainer_protocol::body::heartbeat::{ConsumerData, HeartbeatData, SubscriptionData};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::json;
+use mqcontainer_protocol::record::{BodyCrc, records};
+use mqcontainer_remoting::{Client, Connection, Limits, Request, Service, Transport};
 
 use super::{DEADLINE, clock, pull_command};
 

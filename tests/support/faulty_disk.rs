@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, OnceLock};
 
-use mqcontainer::env::{DeviceId, DirEntry, Disk, DiskSpace, File, LockGuard, OpenMode, SystemDisk, Volume};
+use mqcontainer_env::{DeviceId, DirEntry, Disk, DiskSpace, File, LockGuard, OpenMode, SystemDisk, Volume};
 
 use super::DEADLINE;
 use super::host_disk::HostDisk;

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-pub use mqcontainer::env::testing::HostDisk;
-use mqcontainer::env::testing::is_on_host_disk;
-use mqcontainer::env::{Disk, SystemDisk};
+pub use mqcontainer_env::testing::HostDisk;
+use mqcontainer_env::testing::is_on_host_disk;
+use mqcontainer_env::{Disk, SystemDisk};
 
 /// Returns the broker settings, if any, that a child process needs to be healthy in `dir`. It sees the real usage.
 pub fn warning_level_setting(dir: &Path) -> &'static str {

@@ -46,25 +46,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mqcontainer::Container;
 use mqcontainer::Credentials;
-use mqcontainer::config::{Config, HostEnv};
-use mqcontainer::container::{self, Container};
-use mqcontainer::env::{Clock, Env, SystemClock, Tasks};
-use mqcontainer::protocol::body::route::TopicRouteData;
-use mqcontainer::protocol::body::stats::HaRuntimeInfo;
-use mqcontainer::protocol::body::topic::{TopicOffset, TopicStatsTable};
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::container::{AddBrokerRequest, RemoveBrokerRequest};
-use mqcontainer::protocol::headers::namesrv::RouteRequest;
-use mqcontainer::protocol::headers::offset::{OffsetResponse, QueueRequest};
-use mqcontainer::protocol::headers::pull::PullRequest;
-use mqcontainer::protocol::headers::send::{SendRequest, SendResponse};
-use mqcontainer::protocol::headers::topic_admin::CreateTopicRequest;
-use mqcontainer::protocol::ids::{BrokerId, Millis, QueueId, QueueOffset};
-use mqcontainer::protocol::json;
-use mqcontainer::protocol::record::{BodyCrc, records};
-use mqcontainer::remoting::{Client, Limits, Transport};
+use mqcontainer::internal;
+use mqcontainer_config::{Config, HostEnv};
+use mqcontainer_env::{Clock, Env, SystemClock, Tasks};
+use mqcontainer_protocol::body::route::TopicRouteData;
+use mqcontainer_protocol::body::stats::HaRuntimeInfo;
+use mqcontainer_protocol::body::topic::{TopicOffset, TopicStatsTable};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::container::{AddBrokerRequest, RemoveBrokerRequest};
+use mqcontainer_protocol::headers::namesrv::RouteRequest;
+use mqcontainer_protocol::headers::offset::{OffsetResponse, QueueRequest};
+use mqcontainer_protocol::headers::pull::PullRequest;
+use mqcontainer_protocol::headers::send::{SendRequest, SendResponse};
+use mqcontainer_protocol::headers::topic_admin::CreateTopicRequest;
+use mqcontainer_protocol::ids::{BrokerId, Millis, QueueId, QueueOffset};
+use mqcontainer_protocol::json;
+use mqcontainer_protocol::record::{BodyCrc, records};
+use mqcontainer_remoting::{Client, Limits, Transport};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -92,7 +93,7 @@ pub const TRUSTED_NETWORKS: &str = "MQCONTAINER_TRUSTED_NETWORKS";
 /// Returns the environment of this machine without `NAMESRV_ADDR`, which would register a test's brokers with the
 /// developer's own cluster.
 pub fn host_env() -> HostEnv {
-    let real = container::host_env();
+    let real = internal::host_env();
     HostEnv { var: Box::new(move |name| (real.var)(name).filter(|_| name != "NAMESRV_ADDR")), ..real }
 }
 
@@ -245,7 +246,7 @@ pub async fn launch(text: &str) -> TestResult<Container> {
 /// Returns the environment for a container or broker that runs inside the test process. In a simulated test, the
 /// simulation controls it.
 pub fn environment(config: &Config) -> TestResult<Env> {
-    Ok(simulation::join(Env { disk: Arc::new(host_disk::HostDisk), ..container::environment(&config.container)? }))
+    Ok(simulation::join(Env { disk: Arc::new(host_disk::HostDisk), ..internal::environment(&config.container)? }))
 }
 
 /// Returns the configuration of a container that keeps all its data in the given directory. `admin` and `namesrv` are
@@ -587,7 +588,7 @@ pub fn skip(reason: &str) {
 
 /// Raises the limit on open files, and returns whether it is at least `needed`. If not, reports a skip.
 pub fn has_open_files(needed: u64) -> bool {
-    mqcontainer::env::raise_file_limit();
+    mqcontainer_env::raise_file_limit();
     let is_enough =
         rustix::process::getrlimit(rustix::process::Resource::Nofile).current.is_none_or(|limit| limit >= needed);
     if !is_enough {

@@ -1,9 +1,9 @@
 //! The requests with which rocketmq-mqtt uses light message queues.
 
 use bytes::Bytes;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
 
 use super::requests::{command, with_fields};
 use super::{pull_command, send_command};

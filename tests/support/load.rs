@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mqcontainer::protocol::codes::response;
+use mqcontainer_protocol::codes::response;
 use tokio::task::JoinHandle;
 
 use super::{Refused, TestClient, until};

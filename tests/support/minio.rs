@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
-use mqcontainer::config::Config;
-use mqcontainer::container;
-use mqcontainer::env::{Bucket, BucketOptions, ObjectStore};
+use mqcontainer::internal;
+use mqcontainer_config::Config;
+use mqcontainer_env::{Bucket, BucketOptions, ObjectStore};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tempfile::TempDir;
@@ -86,7 +86,7 @@ impl Minio {
     /// Returns the options that `toml` results in, with time limits that a busy machine does not reach.
     pub fn options(&self) -> TestResult<BucketOptions> {
         let text = format!("[namesrv]\n{}", self.toml());
-        let config = Config::load(Path::new("container.toml"), text.as_bytes(), &container::host_env())?.0;
+        let config = Config::load(Path::new("container.toml"), text.as_bytes(), &internal::host_env())?.0;
         let options = config.archive.bucket.ok_or("the configuration has no bucket")?;
         Ok(BucketOptions { read_timeout: DEADLINE, write_timeout: DEADLINE, ..options })
     }

@@ -1,9 +1,9 @@
 //! State that a broker must keep for queue 0 of the topic `t`: the offset of the group `g`, timers and transactions.
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::offset::OffsetResponse;
-use mqcontainer::protocol::headers::send::SendResponse;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::offset::OffsetResponse;
+use mqcontainer_protocol::headers::send::SendResponse;
 
 use super::requests::command;
 use super::{TestClient, TestResult, send_command};

@@ -5,8 +5,8 @@
 /// exits, and returns `p`.
 pub fn claim(offsets: &[i32]) -> u16 {
     // The servers of all tests that run at once share the limit of this process.
-    mqcontainer::env::raise_file_limit();
-    match mqcontainer::env::claim_port(offsets) {
+    mqcontainer_env::raise_file_limit();
+    match mqcontainer_env::claim_port(offsets) {
         Ok(port) => port,
         Err(error) => panic!("{error}"),
     }
@@ -14,6 +14,6 @@ pub fn claim(offsets: &[i32]) -> u16 {
 
 /// Listens on a loopback port. Unlike a `TcpListener`, the socket frees the port on drop even while another test is
 /// spawning a process. Must be called inside a runtime.
-pub fn occupy(port: u16) -> std::io::Result<mqcontainer::env::ListeningSocket> {
-    mqcontainer::env::listen(([127, 0, 0, 1], port).into(), 1)
+pub fn occupy(port: u16) -> std::io::Result<mqcontainer_env::ListeningSocket> {
+    mqcontainer_env::listen(([127, 0, 0, 1], port).into(), 1)
 }

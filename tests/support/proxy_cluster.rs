@@ -1,9 +1,9 @@
 //! A cluster with a Proxy, for tests with gRPC clients.
 
 use mqcontainer::Container;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::topic_admin::CreateTopicRequest;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::topic_admin::CreateTopicRequest;
 use serde_json::Value;
 
 use super::grpc::{Client, GROUP, TOPIC};

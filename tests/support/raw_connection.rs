@@ -1,8 +1,8 @@
 //! A connection that writes and reads frames only when the test asks it to.
 
 use bytes::BytesMut;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::frame;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::frame;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use mqcontainer::env::Tasks;
-use mqcontainer::ports::{Admission, OpenPort, PortTable, not_supported};
-use mqcontainer::protocol::command::{Body, Command, FLAG_ONEWAY, Serialization};
-use mqcontainer::protocol::frame;
-use mqcontainer::remoting::{Connection, Counters, Limits, ReplySlot, Request, Service, Transport, UnsentResponse};
+use mqcontainer_env::Tasks;
+use mqcontainer_ports::{Admission, OpenPort, PortTable, not_supported};
+use mqcontainer_protocol::command::{Body, Command, FLAG_ONEWAY, Serialization};
+use mqcontainer_protocol::frame;
+use mqcontainer_remoting::{Connection, Counters, Limits, ReplySlot, Request, Service, Transport, UnsentResponse};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::command::Command;
 
 pub fn command(code: i32, fields: &[(&str, &str)]) -> Command {
     with_fields(Command { code, ..Command::default() }, fields)

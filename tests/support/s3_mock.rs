@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::{fs, thread};
 
-use mqcontainer::env::{Bucket, BucketCredentials, BucketOptions, ObjectStore};
+use mqcontainer_env::{Bucket, BucketCredentials, BucketOptions, ObjectStore};
 use tempfile::TempDir;
 
 use super::{DEADLINE, minio};

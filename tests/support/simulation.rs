@@ -17,7 +17,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use mqcontainer::env::{Clock, Entropy, Env, IoPool, SystemClock, Tasks, let_others_run};
+use mqcontainer_env::{Clock, Entropy, Env, IoPool, SystemClock, Tasks, let_others_run};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::rng::SeededRng;

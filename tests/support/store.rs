@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mqcontainer::config::{Broker, Config};
-use mqcontainer::container;
-use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueId};
-use mqcontainer::store::{NewMessage, Options};
+use mqcontainer::internal;
+use mqcontainer_config::{Broker, Config};
+use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId};
+use mqcontainer_store::{NewMessage, Options};
 
 use super::{TestResult, broker_table, configuration};
 
@@ -33,7 +33,7 @@ pub fn message(topic: &str, queue: i32, properties: Bytes) -> NewMessage {
 /// Returns the configuration of a broker that keeps its data in `root`, with the TOML `lines` added to its table.
 pub fn broker(root: &Path, lines: &str) -> TestResult<Broker> {
     let text = configuration(root, 10_811, 9_876, &(broker_table("measured", 10_911) + lines));
-    let (config, _warnings) = Config::load(&root.join("container.toml"), text.as_bytes(), &container::host_env())?;
+    let (config, _warnings) = Config::load(&root.join("container.toml"), text.as_bytes(), &internal::host_env())?;
     Ok(config.brokers.into_iter().next().ok_or("the configuration has no broker")?)
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use flate2::read::GzDecoder;
-use mqcontainer::store::file_names::ENTRIES;
+use mqcontainer_store::file_names::ENTRIES;
 use tempfile::TempDir;
 
 use super::{TestResult, paths};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::remoting::{Limits, TlsClient, TlsClientOptions, Transport};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_remoting::{Limits, TlsClient, TlsClientOptions, Transport};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
@@ -64,6 +64,6 @@ pub fn test_client(options: Option<&TlsClientOptions>) -> TestClient {
 
 /// Returns whether a new connection to the remoting port at `address` gets a response.
 pub async fn responds(address: &str, options: Option<&TlsClientOptions>) -> bool {
-    let query = mqcontainer::protocol::command::Command { code: request::GET_BROKER_CONFIG, ..Default::default() };
+    let query = mqcontainer_protocol::command::Command { code: request::GET_BROKER_CONFIG, ..Default::default() };
     test_client(options).call_any_code(address, query).await.is_ok()
 }

@@ -3,8 +3,8 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use mqcontainer::env::{Disk, SystemDisk};
-use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer_env::{Disk, SystemDisk};
+use mqcontainer_protocol::record::{BodyCrc, records};
 
 use super::until;
 

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use mqcontainer::bench::deployment;
-use mqcontainer::env::ChildPriority;
-use mqcontainer::protocol::body::controller::BrokerReplicasInfo;
-use mqcontainer::protocol::body::route::ClusterInfo;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::ids::BrokerId;
-use mqcontainer::protocol::json;
+use mqcontainer_env::ChildPriority;
+use mqcontainer_protocol::body::controller::BrokerReplicasInfo;
+use mqcontainer_protocol::body::route::ClusterInfo;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::ids::BrokerId;
+use mqcontainer_protocol::json;
+use mqcontainer_tools::bench::deployment;
 use tempfile::TempDir;
 
 use super::connection::{Connection, request_with_fields, request_with_json};

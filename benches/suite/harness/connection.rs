@@ -4,9 +4,9 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 
 use bytes::{Bytes, BytesMut};
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::{Command, FLAG_ONEWAY};
-use mqcontainer::protocol::frame;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::{Command, FLAG_ONEWAY};
+use mqcontainer_protocol::frame;
 use serde_json::{Value, json};
 
 use super::TIMEOUT;

@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use mqcontainer::env::ChildPriority;
+use mqcontainer_env::ChildPriority;
 use tempfile::TempDir;
 
 use super::cluster::Cluster;

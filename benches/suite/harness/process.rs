@@ -8,7 +8,7 @@ use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use mqcontainer::env::{ChildProcess, ProcessUsage, claim_port};
+use mqcontainer_env::{ChildProcess, ProcessUsage, claim_port};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::cpu_time::CpuTime;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mqcontainer::env::ChildPriority;
+use mqcontainer_env::ChildPriority;
 
 use super::cluster::Cluster;
 use super::generator::UNTIL_DONE;

@@ -4,9 +4,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use mqcontainer::env::ChildPriority;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
+use mqcontainer_env::ChildPriority;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 use serde_json::json;
 
 use crate::Result;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mqcontainer::env::ChildPriority;
+use mqcontainer_env::ChildPriority;
 
 use crate::Result;
 use crate::harness::Load;

@@ -1,6 +1,6 @@
 //! How fast is the recommended setup, compared with other products that fsync before they acknowledge a message?
 
-use mqcontainer::env::is_on_tmpfs;
+use mqcontainer_env::is_on_tmpfs;
 use serde::Deserialize;
 use toml::Table;
 

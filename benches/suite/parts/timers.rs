@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mqcontainer::protocol::topic_name::WHEEL_TIMER;
+use mqcontainer_protocol::topic_name::WHEEL_TIMER;
 
 use crate::Result;
 use crate::harness::connection::{Connection, encode_oneway, send_command};

@@ -56,22 +56,9 @@ pub(crate) struct ProcessOptions {
     pub program: Option<Program>,
 }
 
-/// The way a process ended, as returned by [`run`]. It is a coarser form of `Outcome`: its `Forced` also covers
-/// `Outcome::Unsaved`.
+/// The way a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exit {
-    /// The shutdown was graceful, and all data is on disk.
-    Clean,
-    /// The container could not start.
-    NotStarted,
-    /// A second signal cut the shutdown short, or some data could not be saved.
-    Forced,
-}
-
-/// The way a process ended, as returned by `run_to_end`. Unlike `Exit`, it reports unsaved data separately.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// The shutdown was graceful, and all data is on disk.
     Clean,
     /// The container could not start.
@@ -93,26 +80,10 @@ const SHARED_EVENT_INTERVAL: u32 = 13;
 /// so with tokio's default of ten seconds a busy container would keep them all, and their memory.
 const EXTRA_THREAD_IDLE_MAX: Duration = Duration::from_secs(1);
 
-/// Runs a container like [`run_to_end`], but reports unsaved data as `Exit::Forced`.
-#[must_use]
-pub fn run(config: Config, host_env: HostEnv) -> Exit {
-    match run_to_end(config, host_env) {
-        Outcome::Clean => Exit::Clean,
-        Outcome::NotStarted => Exit::NotStarted,
-        Outcome::Forced | Outcome::Unsaved => Exit::Forced,
-    }
-}
-
 /// Runs a container until SIGTERM, SIGINT or, unless the process ignores it, SIGHUP. `host_env` gives access to the
 /// host's files and environment variables.
 ///
 /// Prints the table of brokers to stdout after the first start attempt of every broker has succeeded or failed.
-#[must_use]
-pub fn run_to_end(config: Config, host_env: HostEnv) -> Outcome {
-    run_with_options(config, host_env, ProcessOptions::default())
-}
-
-/// Runs a container like [`run_to_end`], with additional `options`.
 pub(crate) fn run_with_options(config: Config, host_env: HostEnv, options: ProcessOptions) -> Outcome {
     fd_budget::raise_limit(config.brokers.len(), config.container.limits.connections);
     let mut builder = tokio::runtime::Builder::new_multi_thread();

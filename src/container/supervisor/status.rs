@@ -48,7 +48,7 @@ pub struct BrokerStatus {
     /// The broker's member id in its DLedger group.
     pub member: Option<MemberId>,
     /// The Raft status of a DLedger member: its role, term and leader. Set only while it is serving.
-    #[cfg_attr(not(semver_checks), doc(hidden))]
+    #[doc(hidden)]
     pub standing: Option<RaftStatus>,
 }
 
@@ -79,16 +79,16 @@ pub enum State {
 #[derive(Clone)]
 pub struct Serving {
     /// Handle for sending requests to the broker.
-    #[cfg_attr(not(semver_checks), doc(hidden))]
+    #[doc(hidden)]
     pub handle: mqcontainer_broker::Handle,
     /// Admission control, which counts the broker's requests in flight.
-    #[cfg_attr(not(semver_checks), doc(hidden))]
+    #[doc(hidden)]
     pub admission: Arc<Admission>,
     /// Traffic counters of `listenPort` and of the VIP channel port (`listenPort` - 2).
-    #[cfg_attr(not(semver_checks), doc(hidden))]
+    #[doc(hidden)]
     pub ports: [Arc<Counters>; 2],
     /// Duration of the broker's startup.
-    #[cfg_attr(not(semver_checks), doc(hidden))]
+    #[doc(hidden)]
     pub took: Duration,
     /// Number of messages that recovery had to re-read because the previous shutdown was not clean.
     pub recovered: u64,
@@ -100,7 +100,7 @@ pub struct Serving {
     pub joining: Option<Arc<str>>,
     /// A divergence warning for operators, which describes the problem and how to resolve it. Set if the commit log
     /// has, or may have, diverged from that of the master or a slave.
-    #[cfg_attr(not(semver_checks), doc(hidden))]
+    #[doc(hidden)]
     pub apart: Option<Arc<str>>,
 }
 

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use mqcontainer::protocol::record::{BodyCrc, RecordError, RecordView};
+use mqcontainer_protocol::record::{BodyCrc, RecordError, RecordView};
 
 use crate::cluster::pair::{Pair, PairHosts};
 use crate::journal::Journal;

@@ -1,7 +1,7 @@
 //! A master, its slave and their NameServer. Each is a process that can be killed and restarted with the same store.
 
 use bytes::Bytes;
-use mqcontainer::protocol::codes::response;
+use mqcontainer_protocol::codes::response;
 use tempfile::TempDir;
 
 use crate::cluster::member::{self, Member};

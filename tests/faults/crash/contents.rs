@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mqcontainer::protocol::headers::send::SendResponse;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
+use mqcontainer_protocol::headers::send::SendResponse;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::record::{BodyCrc, RecordView, records};
 
 use crate::load::create_topic;
 use crate::support::cluster::Cluster;

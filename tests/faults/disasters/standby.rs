@@ -3,10 +3,10 @@
 use std::fs;
 use std::net::TcpStream;
 
-use mqcontainer::protocol::codes::{language, request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::namesrv::route_query;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::codes::{language, request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::namesrv::route_query;
+use mqcontainer_protocol::ids::QueueOffset;
 use tokio::runtime::Runtime;
 use tokio::time::error::Elapsed;
 

@@ -5,12 +5,12 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::frame;
-use mqcontainer::protocol::headers::pull::PullRequest;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::sys_flag;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::frame;
+use mqcontainer_protocol::headers::pull::PullRequest;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::sys_flag;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -1,8 +1,8 @@
 //! Requests with the smallest and the largest value of each numeric field. A debug build panics on an arithmetic
 //! overflow, so the test finds calculations that trust a number from a client.
 
-use mqcontainer::protocol::codes::{own, request};
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::codes::{own, request};
+use mqcontainer_protocol::command::Command;
 
 use crate::hostile::program::Program;
 use crate::support::{TestClient, TestResult};

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::process::Command;
 
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::ids::QueueOffset;
 
 use crate::disk;
 use crate::hostile::log_output::flood_log;

@@ -3,9 +3,9 @@
 
 use std::io::{BufRead, BufReader, PipeReader};
 
-use mqcontainer::protocol::codes::response;
-use mqcontainer::protocol::command::{Command, FLAG_RESPONSE};
-use mqcontainer::protocol::frame;
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::command::{Command, FLAG_RESPONSE};
+use mqcontainer_protocol::frame;
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

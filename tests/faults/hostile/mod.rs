@@ -22,7 +22,7 @@ mod unsupported_data;
 
 use healthy::HealthyClient;
 use memory::{CONNECTION_BYTES, MemoryBudget, READ_BYTES};
-use mqcontainer::remoting::Limits;
+use mqcontainer_remoting::Limits;
 use program::{CONNECTIONS, INBOUND_BYTES, Program};
 
 use crate::support::{TestResult, until};

@@ -6,8 +6,8 @@
 //! PULL_OFFSET_MOVED, 24 SUBSCRIPTION_NOT_EXIST, 26 SUBSCRIPTION_GROUP_NOT_EXIST, 29 INVALID_PARAMETER and 211
 //! BROKER_NOT_EXIST. The cases run in order, and some that succeed prepare the next ones.
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 
 use crate::hostile::program::{MESSAGE_MAX, Program};
 use crate::support::{TestClient, TestResult};

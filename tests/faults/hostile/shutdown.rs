@@ -1,8 +1,8 @@
 //! Shutdown tests. On every shutdown signal, the server must save all state that it can and report what it could not
 //! save.
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 use rustix::process::Signal;
 
 use crate::hostile::setup::SmallContainer;

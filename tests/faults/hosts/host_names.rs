@@ -1,10 +1,10 @@
 //! Three pods of a StatefulSet that know each other only by name. Each has a NameServer, a Controller, a member of the
 //! DLedger group `raft` and a replica of the Controller-mode group `elected`.
 
-use mqcontainer::protocol::body::route::ClusterInfo;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::json;
+use mqcontainer_protocol::body::route::ClusterInfo;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::json;
 
 use super::{DEFAULTS, start_on};
 use crate::support::namespaces::{HostsFile, run_isolated};

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::process::Command;
 
 use futures_util::future::join_all;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::frame;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::frame;
+use mqcontainer_protocol::ids::QueueOffset;
 use tokio::io::AsyncWriteExt;
 
 use super::PROGRAM;

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use mqcontainer::protocol::codes::response;
+use mqcontainer_protocol::codes::response;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{DEFAULTS, program_on, start_on};

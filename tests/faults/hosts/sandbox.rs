@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use mqcontainer::protocol::codes::request;
+use mqcontainer_protocol::codes::request;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -117,7 +117,7 @@ fn threads_and_memory_budgets_follow_the_cgroup() -> TestResult<()> {
             );
             let (process, _) = Process::start_until_output(&mut shell(dir, &script), "serve")?;
             let query =
-                mqcontainer::protocol::command::Command { code: request::GET_BROKER_CONFIG, ..Default::default() };
+                mqcontainer_protocol::command::Command { code: request::GET_BROKER_CONFIG, ..Default::default() };
             let config =
                 String::from_utf8(TestClient::new().call("127.0.0.1:10811", query).await?.body.to_bytes().to_vec())?;
             let budgets = [("inbound", inbound_mib), ("partial", partial_mib), ("outbound", 200)];

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use mqcontainer::protocol::codes::request;
+use mqcontainer_protocol::codes::request;
 
 use super::nodes::{controller, nodes, peer, prepare_nodes, run_once, write_replica};
 use super::{LOOPBACK, slave};

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mqcontainer::admin::{AdminClient, Broker};
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::command::Command;
 use tokio::task::JoinHandle;
 
 use super::nodes::nodes;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::UNIX_EPOCH;
 
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::ids::QueueOffset;
 
 use super::{BROKER_NAMES, Load, Site, writable_master};
 use crate::support::requests::command;

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Instant;
 
-use mqcontainer::remoting::{Limits, TlsClient, TlsClientOptions, Transport};
+use mqcontainer_remoting::{Limits, TlsClient, TlsClientOptions, Transport};
 use serde_json::Value;
 
 use crate::support::cluster::{Cluster, Host, Mode};

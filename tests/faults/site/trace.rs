@@ -1,10 +1,10 @@
 //! The procedure of `docs/operations/tracing.md` on three secured nodes under load.
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::send::SendBackRequest;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::message_id;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::send::SendBackRequest;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::message_id;
 use serde_json::Value;
 
 use super::{BROKER_NAMES, Site};

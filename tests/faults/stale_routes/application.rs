@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::ids::QueueOffset;
 
 use super::{CONSUMER_GROUP, Failure, Group, assert_no_failures, grants_lock, lock_command};
 use crate::support::name_service::NameService;

@@ -6,8 +6,8 @@ mod relay;
 
 use std::time::Duration;
 
-use mqcontainer::protocol::codes::{own, request};
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::codes::{own, request};
+use mqcontainer_protocol::command::Command;
 use serde_json::json;
 
 use crate::support::cluster::{Cluster, ClusterBuilder, Mode};

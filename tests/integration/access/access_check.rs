@@ -9,9 +9,9 @@ use std::fs;
 use std::sync::Arc;
 
 use mqcontainer::Credentials;
-use mqcontainer::env::Env;
-use mqcontainer::ports::access::WRONG_SIGNATURES_MAX;
-use mqcontainer::protocol::codes::{request, response};
+use mqcontainer_env::Env;
+use mqcontainer_ports::access::WRONG_SIGNATURES_MAX;
+use mqcontainer_protocol::codes::{request, response};
 use serde_json::json;
 
 use super::setup::{ACL_V2, AccessFixture, CONTAINER, User, fixture_tables, request_with_body, request_with_fields};

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::Path;
 
-use mqcontainer::protocol::codes::{own, request, response};
+use mqcontainer_protocol::codes::{own, request, response};
 
 use super::explain::explain;
 use super::revocation::start_long_poll;

@@ -3,7 +3,7 @@
 use std::fs;
 
 use mqcontainer::Credentials;
-use mqcontainer::protocol::codes::{request, response};
+use mqcontainer_protocol::codes::{request, response};
 use serde_json::{Value, json};
 
 use super::acl_v1::settings;

@@ -7,12 +7,12 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::BytesMut;
-use mqcontainer::protocol::codes::{request::*, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::record::{self, NewRecord};
-use mqcontainer::protocol::{message_id, topic_name};
-use mqcontainer::remoting::{Connection, Request, Service};
+use mqcontainer_protocol::codes::{request::*, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::record::{self, NewRecord};
+use mqcontainer_protocol::{message_id, topic_name};
+use mqcontainer_remoting::{Connection, Request, Service};
 use serde_json::json;
 
 use super::proxy_cluster::{FOREIGN_TOPIC, credentials};

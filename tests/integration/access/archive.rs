@@ -1,6 +1,6 @@
 //! The request with which replicas copy an archive returns the messages of all topics.
 
-use mqcontainer::protocol::codes::{own, response};
+use mqcontainer_protocol::codes::{own, response};
 use serde_json::json;
 
 use super::setup::{ACL_V2, AccessFixture, request_with_body};

@@ -5,9 +5,9 @@
 
 use std::fs;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
 use mqcontainer::{Configuration, Container, StartError};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 use serde_json::{Value, json};
 
 use super::setup::{ACL_V2, AccessFixture, request_with_fields};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use mqcontainer::remoting::{TlsClientOptions, TlsIdentity};
+use mqcontainer_remoting::{TlsClientOptions, TlsIdentity};
 use tempfile::TempDir;
 
 // Options of `openssl genpkey` for two kinds of key.

@@ -3,9 +3,9 @@
 
 use std::fs;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
 
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command, free_port, send_command,

@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use mqcontainer::protocol::codes::{own, request, request_name, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::requests::Port;
+use mqcontainer_protocol::codes::{own, request, request_name, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::requests::Port;
 use serde_json::json;
 
 use super::setup::{ACL_V2, AccessFixture, CONTAINER, User, request_with_body, request_with_fields};

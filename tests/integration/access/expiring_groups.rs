@@ -1,6 +1,6 @@
 //! Expiring groups with access control.
 
-use mqcontainer::protocol::codes::{request, response};
+use mqcontainer_protocol::codes::{request, response};
 use serde_json::json;
 
 use super::setup::{ACL_V2, AccessFixture, CONTAINER, request_with_body, request_with_fields};

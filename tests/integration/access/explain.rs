@@ -2,8 +2,8 @@
 //!
 //! `fixture` is a container with one broker, and `fixture.operator` is a client with all rights.
 
-use mqcontainer::protocol::codes::{own, request};
-use mqcontainer::protocol::headers::access::ExplainResponse;
+use mqcontainer_protocol::codes::{own, request};
+use mqcontainer_protocol::headers::access::ExplainResponse;
 use serde_json::json;
 
 use super::setup::{ACL_V2, AccessFixture, User, request_with_body, request_with_fields};

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use mqcontainer::protocol::codes::response;
+use mqcontainer_protocol::codes::response;
 
 use super::acl_v1::settings;
 use super::setup::{ACL_V2, AccessFixture, User};

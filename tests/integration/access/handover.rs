@@ -9,14 +9,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::BytesMut;
 use futures_util::future::join_all;
 use mqcontainer::Credentials;
-use mqcontainer::protocol::batch::{self, BatchMessage};
-use mqcontainer::protocol::codes::{own, request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::send::SendResponse;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::message_id;
-use mqcontainer::protocol::record::{BodyCrc, records};
-use mqcontainer::remoting::{Connection, Request, Service};
+use mqcontainer_protocol::batch::{self, BatchMessage};
+use mqcontainer_protocol::codes::{own, request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::send::SendResponse;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::message_id;
+use mqcontainer_protocol::record::{BodyCrc, records};
+use mqcontainer_remoting::{Connection, Request, Service};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -196,7 +196,7 @@ async fn pop_until(is_done: &Cell<bool>, group: &Group) {
         client.send(grpc::message(&body)).await;
         let message = client.next_message(&grpc::simple_poll(grpc::HOUR)).await;
         assert_eq!(message.body, body.as_bytes());
-        assert_eq!(client.ack(&message).await, mqcontainer::proxy::api::Code::Ok);
+        assert_eq!(client.ack(&message).await, mqcontainer_proxy::api::Code::Ok);
     }
 }
 

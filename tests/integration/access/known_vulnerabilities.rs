@@ -5,9 +5,9 @@
 use std::fs;
 use std::path::Path;
 
-use mqcontainer::config::keys::{Kind, Section};
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
+use mqcontainer_config::keys::{Kind, Section};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
 
 use crate::support::requests::{command, command_with_body};
 use crate::support::{

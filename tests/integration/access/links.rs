@@ -6,13 +6,13 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use mqcontainer::config::Config;
-use mqcontainer::env::Stream;
-use mqcontainer::protocol::codes::{own, request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::{ha, raft};
-use mqcontainer::replication::link::security::{LinkKind, LinkSecurity};
+use mqcontainer_config::Config;
+use mqcontainer_env::Stream;
+use mqcontainer_protocol::codes::{own, request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::{ha, raft};
+use mqcontainer_replication::link::security::{LinkKind, LinkSecurity};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};

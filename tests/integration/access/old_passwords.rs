@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use mqcontainer::Credentials;
-use mqcontainer::env::{Clock, Env};
-use mqcontainer::protocol::codes::response::{NO_PERMISSION, SUCCESS};
-use mqcontainer::protocol::codes::{own, request};
-use mqcontainer::proxy::api::{Code, SendMessageRequest, TelemetryCommand};
+use mqcontainer_env::{Clock, Env};
+use mqcontainer_protocol::codes::response::{NO_PERMISSION, SUCCESS};
+use mqcontainer_protocol::codes::{own, request};
+use mqcontainer_proxy::api::{Code, SendMessageRequest, TelemetryCommand};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

@@ -1,7 +1,7 @@
 //! When a server refuses the Proxy's own credentials, the client is told that the fault is the Proxy's.
 
-use mqcontainer::protocol::codes::response;
-use mqcontainer::proxy::api::{Code, HeartbeatResponse, SendMessageRequest};
+use mqcontainer_protocol::codes::response;
+use mqcontainer_proxy::api::{Code, HeartbeatResponse, SendMessageRequest};
 
 use super::proxy_cluster::{ADMIN_CREDENTIALS_CONFIG, CLOSED, Cluster, FOREIGN_TOPIC, Proxy, credentials};
 use crate::container::proxy::TOPIC;

@@ -1,6 +1,6 @@
 //! `group show` with only the rights of a consumer.
 
-use mqcontainer::protocol::codes::{own, request};
+use mqcontainer_protocol::codes::{own, request};
 use serde_json::{Value, json};
 
 use super::setup::{ACL_V2, AccessFixture, CONTAINER, request_with_body, request_with_fields};

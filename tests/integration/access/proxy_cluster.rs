@@ -1,8 +1,8 @@
 //! Brokers with users, and Proxies in front of them, for the tests of the Proxy's access control.
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
 use mqcontainer::{Container, Credentials};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 use serde_json::{Value, json};
 
 use crate::container::proxy::client::Client;

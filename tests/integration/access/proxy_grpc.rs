@@ -8,10 +8,10 @@
 use std::fs;
 
 use mqcontainer::Credentials;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::proxy::api::{telemetry_command::Command, *};
-use mqcontainer::proxy::grpc::frames::encode_frame;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_proxy::api::{telemetry_command::Command, *};
+use mqcontainer_proxy::grpc::frames::encode_frame;
 use serde_json::{Value, json};
 
 use super::proxy_cluster::{

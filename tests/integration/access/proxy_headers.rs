@@ -1,11 +1,11 @@
 //! Tests of which peers may report a client's address in a PROXY protocol (HAProxy) header.
 
 use bytes::Bytes;
-use mqcontainer::protocol::codes::response;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::record::{BodyCrc, records};
-use mqcontainer::protocol::{forwarded, frame};
-use mqcontainer::proxy::api::Code;
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::{forwarded, frame};
+use mqcontainer_proxy::api::Code;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpSocket;
 

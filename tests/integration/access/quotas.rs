@@ -5,10 +5,10 @@
 //! `call_any_code` returns any response, whereas `call` fails unless its code is `SUCCESS`.
 
 use bytes::{Bytes, BytesMut};
-use mqcontainer::protocol::batch::{self, BatchMessage};
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::batch::{self, BatchMessage};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
 
 use super::setup::{ACL_V2, AccessFixture, User, request_with_fields};
 use crate::support::{TestResult, pull_command, send_command, until};

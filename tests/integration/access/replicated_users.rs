@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mqcontainer::Credentials;
-use mqcontainer::broker::ReplicaRole;
-use mqcontainer::protocol::codes::request::{AUTH_GET_ACL, AUTH_GET_USER};
-use mqcontainer::protocol::codes::response::{NO_PERMISSION, SUCCESS, SYSTEM_BUSY, SYSTEM_ERROR};
-use mqcontainer::proxy::api::Code;
+use mqcontainer_broker::ReplicaRole;
+use mqcontainer_protocol::codes::request::{AUTH_GET_ACL, AUTH_GET_USER};
+use mqcontainer_protocol::codes::response::{NO_PERMISSION, SUCCESS, SYSTEM_BUSY, SYSTEM_ERROR};
+use mqcontainer_proxy::api::Code;
 use tempfile::TempDir;
 use tokio::time::Instant;
 

@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mqcontainer::env::Tasks;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, TlsClient, Transport};
+use mqcontainer_env::Tasks;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_remoting::{Client, Connection, Limits, Request, Service, TlsClient, Transport};
 use serde_json::json;
 
 use super::proxy_cluster::{CLOSED, Cluster, credentials};

@@ -7,10 +7,10 @@
 use std::sync::{Arc, Mutex};
 
 use mqcontainer::Credentials;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::remoting::{Connection, Request, Service};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_remoting::{Connection, Request, Service};
 use serde_json::json;
 use tokio::task::JoinHandle;
 

@@ -5,9 +5,9 @@
 
 use std::fs;
 
-use mqcontainer::protocol::codes::response;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::remoting::TlsClientOptions;
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_remoting::TlsClientOptions;
 use tempfile::TempDir;
 
 use super::secure_command::{merge, run};

@@ -7,12 +7,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command as Program, Output};
 
-use mqcontainer::config::Config;
-use mqcontainer::container::host_env;
-use mqcontainer::env::TlsMode;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::remoting::{Limits, TlsClient, TlsClientOptions, Transport};
+use mqcontainer::internal::host_env;
+use mqcontainer_config::Config;
+use mqcontainer_env::TlsMode;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_remoting::{Limits, TlsClient, TlsClientOptions, Transport};
 use toml::{Table, Value};
 
 use crate::support::process::Process;

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mqcontainer::Credentials;
-use mqcontainer::env::Tasks;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::remoting::{CallError, Client, Connection, Limits, Service, Transport};
+use mqcontainer_env::Tasks;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_remoting::{CallError, Client, Connection, Limits, Service, Transport};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

@@ -7,12 +7,12 @@ use std::fs;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use mqcontainer::protocol::codes::{request::*, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
-use mqcontainer::protocol::{message_id, properties, topic_name};
-use mqcontainer::proxy::api::Code;
+use mqcontainer_protocol::codes::{request::*, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::record::{BodyCrc, RecordView, records};
+use mqcontainer_protocol::{message_id, properties, topic_name};
+use mqcontainer_proxy::api::Code;
 use serde_json::json;
 
 use super::proxy_cluster::{self, ADMIN_CREDENTIALS_CONFIG, CLOSED, Cluster, FOREIGN_TOPIC, Proxy, credentials};

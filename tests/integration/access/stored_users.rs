@@ -9,9 +9,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use mqcontainer::env::Env;
-use mqcontainer::protocol::codes::response::{INVALID_PARAMETER, NO_PERMISSION, SUCCESS, SYSTEM_ERROR};
-use mqcontainer::protocol::codes::{own, request};
+use mqcontainer_env::Env;
+use mqcontainer_protocol::codes::response::{INVALID_PARAMETER, NO_PERMISSION, SUCCESS, SYSTEM_ERROR};
+use mqcontainer_protocol::codes::{own, request};
 use tempfile::TempDir;
 
 use super::user_admin::{SECURITY, UserAdmin, create_user, delete_user, grant, revoke, update_user};

@@ -7,8 +7,8 @@
 use std::fs;
 use std::process::Command;
 
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::remoting::TlsClientOptions;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_remoting::TlsClientOptions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -179,10 +179,10 @@ async fn a_broker_with_use_tls_registers_with_a_name_server_that_requires_certif
         name_server.namesrv,
         files.path("tls.properties").display()
     );
-    let host = mqcontainer::container::host_env();
-    let (config, _) = mqcontainer::config::Config::load(&files.path("broker.conf"), conf.as_bytes(), &host)?;
+    let host = mqcontainer::internal::host_env();
+    let (config, _) = mqcontainer_config::Config::load(&files.path("broker.conf"), conf.as_bytes(), &host)?;
     let env = crate::support::environment(&config)?;
-    let broker = mqcontainer::container::Container::start(config, host, &env).await?;
+    let broker = mqcontainer::Container::start(config, host, &env).await?;
     let client = test_client(Some(&files.client("ca", Some("node"))));
     until("the broker has registered", || async { client.route(&name_server.namesrv, "secure").await.is_ok() }).await;
     broker.stop().await;

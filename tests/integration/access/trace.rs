@@ -1,8 +1,8 @@
 //! The rights that message traces need.
 
-use mqcontainer::protocol::codes::own;
-use mqcontainer::protocol::topic_name;
-use mqcontainer::proxy::api::{Code, SendMessageRequest};
+use mqcontainer_protocol::codes::own;
+use mqcontainer_protocol::topic_name;
+use mqcontainer_proxy::api::{Code, SendMessageRequest};
 use serde_json::{Value, json};
 
 use super::proxy_cluster::{ADMIN_CREDENTIALS_CONFIG, CLOSED, Cluster, FOREIGN_TOPIC, command};

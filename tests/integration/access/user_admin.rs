@@ -1,10 +1,10 @@
 //! A client for the requests that manage users and policies, shared by the tests of stored and replicated users.
 
 use mqcontainer::Credentials;
-use mqcontainer::protocol::body::access::{AclInfo, UserInfo};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::json;
+use mqcontainer_protocol::body::access::{AclInfo, UserInfo};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::json;
 use serde_json::json;
 
 use crate::support::requests::{command, command_with_body};

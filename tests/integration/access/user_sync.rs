@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use mqcontainer::Credentials;
-use mqcontainer::env::mailbox::{self, Receiver, Sender};
-use mqcontainer::protocol::codes::{own, request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::access::SyncUsersResponse;
-use mqcontainer::remoting::{self, Connection, Limits, Request, Service, Transport};
+use mqcontainer_env::mailbox::{self, Receiver, Sender};
+use mqcontainer_protocol::codes::{own, request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::access::SyncUsersResponse;
+use mqcontainer_remoting::{self as remoting, Connection, Limits, Request, Service, Transport};
 
 use super::setup::{ACL_V2, AccessFixture, CONTAINER, User, password, request_with_fields};
 use crate::namesrv::harness::registration_body;

@@ -1,9 +1,9 @@
 //! The limit on wrong signatures also holds for a client that does not wait for its responses.
 
 use mqcontainer::Credentials;
-use mqcontainer::ports::access::WRONG_SIGNATURES_MAX;
-use mqcontainer::protocol::codes::response;
-use mqcontainer::protocol::frame;
+use mqcontainer_ports::access::WRONG_SIGNATURES_MAX;
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::frame;
 use tokio::io::AsyncWriteExt;
 
 use super::setup::{ACL_V2, AccessFixture, CONTAINER, password};

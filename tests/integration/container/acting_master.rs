@@ -8,15 +8,15 @@
 //! are disabled in Java, so they check nothing there.
 
 use bytes::Bytes;
-use mqcontainer::protocol::body::MessageQueue;
-use mqcontainer::protocol::body::lock::{LockRequest, LockResponse};
-use mqcontainer::protocol::body::route::TopicRouteData;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::send::SendResponse;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::json;
-use mqcontainer::protocol::message_id;
+use mqcontainer_protocol::body::MessageQueue;
+use mqcontainer_protocol::body::lock::{LockRequest, LockResponse};
+use mqcontainer_protocol::body::route::TopicRouteData;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::send::SendResponse;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::json;
+use mqcontainer_protocol::message_id;
 
 use crate::container::fleet::{Fleet, FleetSettings, SIZE, commit_offset, group_name, query_offset};
 use crate::support::{

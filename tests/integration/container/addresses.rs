@@ -4,10 +4,10 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use bytes::Bytes;
-use mqcontainer::config::Config;
-use mqcontainer::container;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
+use mqcontainer::internal;
+use mqcontainer_config::Config;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
 
 use crate::container::metrics::until_metric_is;
 use crate::support::process::Process;
@@ -110,8 +110,7 @@ async fn each_port_of_the_name_server_has_its_own_metrics() -> TestResult<()> {
 fn malformed_networks_are_reported() {
     let check = |namesrv: &str, broker: &str, expected: &str| {
         let text = format!("[namesrv]\n{namesrv}\n[[broker]]\nbrokerName = \"a\"\n{broker}\n");
-        let errors =
-            Config::load(Path::new("c.toml"), text.as_bytes(), &container::host_env()).unwrap_err().to_string();
+        let errors = Config::load(Path::new("c.toml"), text.as_bytes(), &internal::host_env()).unwrap_err().to_string();
         assert!(errors.contains(expected), "{errors}");
     };
     check("networks.ports = [\"19876\"]", "", "c.toml:2: networks.ports: \"19876\" is not a network name and a port");

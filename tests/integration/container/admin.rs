@@ -9,10 +9,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use mqcontainer::env::Env;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::container::AddBrokerRequest;
+use mqcontainer_env::Env;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::container::AddBrokerRequest;
 
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::ports::occupy;

@@ -1,7 +1,7 @@
 //! Remarks in the responses to adding and removing a broker. They name the broker and say whether the change survives a
 //! restart of the container.
 
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::command::Command;
 use serde_json::Value;
 
 use crate::support::{

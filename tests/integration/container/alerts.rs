@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mqcontainer::env::Env;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
+use mqcontainer_env::Env;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 
 use crate::container::promql::ScrapeHistory;
 use crate::container::status_api::until_value;

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use mqcontainer::protocol::codes::response;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::ids::QueueOffset;
 use serde_json::{Value, json};
 
 use super::alerts::AlertWatcher;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use mqcontainer::env::Env;
+use mqcontainer_env::Env;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use mqcontainer::broker::{ReplicaRole, ReplicaStatus};
-use mqcontainer::env::Env;
-use mqcontainer::protocol::body::epochs::EpochEntryCache;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::{Command, FLAG_ONEWAY};
-use mqcontainer::protocol::record::{BodyCrc, records};
-use mqcontainer::protocol::{json, message_id};
+use mqcontainer_broker::{ReplicaRole, ReplicaStatus};
+use mqcontainer_env::Env;
+use mqcontainer_protocol::body::epochs::EpochEntryCache;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::{Command, FLAG_ONEWAY};
+use mqcontainer_protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::{json, message_id};
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mqcontainer::config::{Config, summary};
-use mqcontainer::container::{environment, host_env};
-use mqcontainer::controller;
-use mqcontainer::env::{Clock, Env};
-use mqcontainer::ports::{OpenPort, PortTable};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::controller::ApplyBrokerIdRequest;
-use mqcontainer::protocol::ids::BrokerId;
-use mqcontainer::remoting::{Limits, Transport};
+use mqcontainer::internal::{environment, host_env};
+use mqcontainer_config::{Config, summary};
+use mqcontainer_controller as controller;
+use mqcontainer_env::{Clock, Env};
+use mqcontainer_ports::{OpenPort, PortTable};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::controller::ApplyBrokerIdRequest;
+use mqcontainer_protocol::ids::BrokerId;
+use mqcontainer_remoting::{Limits, Transport};
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
 
@@ -184,7 +184,7 @@ async fn start_without_container(
     let clock = Arc::new(FaultyClock(clock::current(), Arc::clone(should_panic)));
     let (env, transport) = (Env { clock, ..environment(&config.container)? }, Transport::new(Limits::default()));
     let config = config.controller.ok_or("no Controller")?;
-    let handle = controller::start(&config, &mqcontainer::config::Security::default(), &env, &transport).await?;
+    let handle = controller::start(&config, &mqcontainer_config::Security::default(), &env, &transport).await?;
     let (address, service) = (config.address_of(0).parse()?, Arc::new(handle.clone()));
     Ok((handle, PortTable::new(&transport, &env.tasks).open(&"controller".into(), address, None, service)?))
 }

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use mqcontainer::admin::AdminClient;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::record::{BodyCrc, records};
-use mqcontainer::protocol::{message_id, topic_name};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::{message_id, topic_name};
 
 use crate::support::consumer::Consumer;
 use crate::support::shell::Shell;

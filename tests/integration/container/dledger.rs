@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::ids::QueueOffset;
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -5,8 +5,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::raft::{HardState, MemberId};
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_raft::{HardState, MemberId};
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -6,9 +6,9 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::container::State;
-use mqcontainer::env::{Clock, Env};
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer::State;
+use mqcontainer_env::{Clock, Env};
+use mqcontainer_protocol::ids::QueueOffset;
 use tempfile::TempDir;
 
 use crate::support::clock::SkippingClock;

@@ -1,9 +1,9 @@
 //! Queue offsets of a queue whose messages all expired before a slave began to replicate. They must continue where they
 //! left off, even if the slave's data is all that remains.
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
 use tempfile::TempDir;
 
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, slave_table, until};

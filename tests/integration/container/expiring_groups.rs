@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::proxy::api::ClientType;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_proxy::api::ClientType;
 use serde_json::json;
 
 use super::controller_mode::group_tables;

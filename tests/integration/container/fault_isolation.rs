@@ -4,10 +4,10 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use mqcontainer::env::{Disk, Env, SystemDisk};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_env::{Disk, Env, SystemDisk};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
 
 use crate::support::child::Child;
 use crate::support::faulty_disk::{Faults, FaultyDisk};

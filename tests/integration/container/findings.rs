@@ -7,10 +7,10 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use mqcontainer::env::Env;
-use mqcontainer::protocol::codes::{own, request};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
+use mqcontainer_env::Env;
+use mqcontainer_protocol::codes::{own, request};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde_json::{Value, json};
 

@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use mqcontainer::protocol::body::route::BrokerMemberGroupBody;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::json;
+use mqcontainer_protocol::body::route::BrokerMemberGroupBody;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::json;
 use rustix::process::{Resource, getrlimit};
 use tempfile::TempDir;
 use tokio::sync::{Semaphore, SemaphorePermit};

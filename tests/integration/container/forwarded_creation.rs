@@ -1,7 +1,7 @@
 //! Tools that create a topic or group at every replica, as the OpenMessaging Benchmark does.
 
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
 use serde_json::{Value, json};
 
 use super::controller_mode::group_tables;
@@ -23,7 +23,7 @@ fn create_group(group: &str) -> Command {
 
 async fn table(client: &TestClient, broker: &str, code: i32) -> TestResult<Value> {
     let response = client.call(broker, Command { code, ..Command::default() }).await?;
-    Ok(mqcontainer::protocol::json::from_java(&response.body.to_bytes())?)
+    Ok(mqcontainer_protocol::json::from_java(&response.body.to_bytes())?)
 }
 
 /// Waits for a master and `count - 1` other replicas, and returns their addresses with the master's first.

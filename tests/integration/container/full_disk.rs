@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use mqcontainer::env::Env;
-use mqcontainer::protocol::codes::response;
+use mqcontainer_env::Env;
+use mqcontainer_protocol::codes::response;
 use tempfile::TempDir;
 
 use super::controller_mode::group_tables;

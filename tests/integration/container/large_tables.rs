@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mqcontainer::env::{Env, INLINE_ITEMS_MAX};
-use mqcontainer::namesrv::{self, Options, Settings};
-use mqcontainer::protocol::body::progress::ConsumeStats;
-use mqcontainer::protocol::body::topic::{TopicConfig, TopicConfigList, TopicConfigTable};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::json;
-use mqcontainer::remoting::{self, Limits, Transport};
+use mqcontainer_env::{Env, INLINE_ITEMS_MAX};
+use mqcontainer_namesrv::{self as namesrv, Options, Settings};
+use mqcontainer_protocol::body::progress::ConsumeStats;
+use mqcontainer_protocol::body::topic::{TopicConfig, TopicConfigList, TopicConfigTable};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::json;
+use mqcontainer_remoting::{self as remoting, Limits, Transport};
 
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::requests::command;

@@ -1,13 +1,13 @@
 //! Light message queues (LMQ) at a running broker. `tests/interop/light_queues.rs` compares the responses with Java's.
 
 use bytes::BytesMut;
-use mqcontainer::protocol::batch::{self, BatchMessage};
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::send::SendResponse;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::record::{BodyCrc, records};
-use mqcontainer::protocol::{message_id, sys_flag};
+use mqcontainer_protocol::batch::{self, BatchMessage};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::send::SendResponse;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::{message_id, sys_flag};
 
 use crate::support::light_queues::{self as lmq, CONFIG_LINES};
 use crate::support::requests::{command, with_fields};

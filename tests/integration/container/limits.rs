@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use mqcontainer::container::{Serving, State};
-use mqcontainer::ports::Lane;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer::State;
+use mqcontainer::types::Serving;
+use mqcontainer_ports::Lane;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
 
 use crate::container::slaves::until_metadata_synced;
 use crate::support::raw_connection::RawConnection;

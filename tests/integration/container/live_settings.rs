@@ -3,9 +3,9 @@
 use std::fs;
 use std::sync::Arc;
 
-use mqcontainer::env::Env;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
+use mqcontainer_env::Env;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
 
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, java_conf, send_command};

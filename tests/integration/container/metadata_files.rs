@@ -4,9 +4,9 @@
 use std::fs;
 use std::path::Path;
 
-use mqcontainer::container::State;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
+use mqcontainer::State;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 use tempfile::TempDir;
 
 use crate::support::requests::{command, command_with_body};

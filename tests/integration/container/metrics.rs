@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use flate2::read::GzDecoder;
-use mqcontainer::env::Env;
-use mqcontainer::protocol::body::heartbeat::{ConsumerData, HeartbeatData, SubscriptionData};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::json;
+use mqcontainer_env::Env;
+use mqcontainer_protocol::body::heartbeat::{ConsumerData, HeartbeatData, SubscriptionData};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

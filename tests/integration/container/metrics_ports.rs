@@ -3,8 +3,8 @@
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
-use mqcontainer::config::Config;
-use mqcontainer::container::host_env;
+use mqcontainer::internal::host_env;
+use mqcontainer_config::Config;
 
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, get, java_conf, until};
 
@@ -74,5 +74,4 @@ fn exporter_keys_that_cannot_apply_get_a_warning_instead_of_an_error() {
     assert!(!warnings("brokerName=a\nmetricsExporterType=PROM\nmetricsPromExporterHost=").contains("Exporter"));
     assert!(warnings("brokerName=a\nmetricsExporterType=OTLP_GRPC").contains("add [http]"));
     assert!(warnings("controllerDLegerPeers=n0-127.0.0.1:9878\nmetricsExporterType=PROM").contains("add [http]"));
-    assert!(warnings("brokerName=a\nmetricsPromExporterPort=none").contains("the value is invalid"));
 }

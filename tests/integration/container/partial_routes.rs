@@ -6,10 +6,10 @@ use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use mqcontainer::admin::AdminClient;
-use mqcontainer::cluster::registration::{ActingMasterOptions, Registrar, Registration};
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::ids::{BrokerId, BrokerIdentity};
-use mqcontainer::proxy::api::QueryRouteResponse;
+use mqcontainer::internal::{ActingMasterOptions, Registrar, Registration};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
+use mqcontainer_proxy::api::QueryRouteResponse;
 use serde_json::json;
 
 use crate::container::fleet::commit_offset;

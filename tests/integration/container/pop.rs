@@ -1,13 +1,13 @@
 //! POP consumption over real sockets: acks on a connection that is full of long polls, and consumers that stop reading.
 
 use bytes::BytesMut;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::frame;
-use mqcontainer::protocol::headers::pop::{AckRequest, PopRequest, PopResponse, init_mode};
-use mqcontainer::protocol::ids::{QueueId, QueueOffset};
-use mqcontainer::protocol::pop::Receipts;
-use mqcontainer::remoting::Limits;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::frame;
+use mqcontainer_protocol::headers::pop::{AckRequest, PopRequest, PopResponse, init_mode};
+use mqcontainer_protocol::ids::{QueueId, QueueOffset};
+use mqcontainer_protocol::pop::Receipts;
+use mqcontainer_remoting::Limits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 

@@ -3,11 +3,11 @@
 use std::fs;
 
 use bytes::{Bytes, BytesMut};
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::{Command, FLAG_ONEWAY};
-use mqcontainer::protocol::frame;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::{Command, FLAG_ONEWAY};
+use mqcontainer_protocol::frame;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::record::{BodyCrc, records};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -385,7 +385,7 @@ fn grpc_with_client_certificates_is_served_on_the_remoting_port_only_if_that_por
              [tls]\ngrpc.need.client.auth = \"require\"\nserver.need.client.auth = \"{remoting_auth}\"\n"
         );
         let host_env = crate::support::host_env();
-        let (config, _) = mqcontainer::config::Config::load("c.toml".as_ref(), text.as_bytes(), &host_env).unwrap();
+        let (config, _) = mqcontainer_config::Config::load("c.toml".as_ref(), text.as_bytes(), &host_env).unwrap();
         assert_eq!(config.proxy.unwrap().grpc_on_remoting_port, serves_grpc, "{remoting_auth}");
     }
 }

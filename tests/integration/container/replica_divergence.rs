@@ -8,9 +8,9 @@
 use std::fs;
 use std::path::Path;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
 
 use crate::container::fleet::{commit_offset, query_offset};
 use crate::container::slaves::until_metadata_synced;

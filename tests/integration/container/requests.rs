@@ -1,8 +1,8 @@
 //! Request coverage: every port serves exactly the codes that the request table in `protocol/requests.rs` lists for it.
 
-use mqcontainer::protocol::codes::{request_name, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::requests::Port;
+use mqcontainer_protocol::codes::{request_name, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::requests::Port;
 
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port};
 

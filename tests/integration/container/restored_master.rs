@@ -5,11 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ha::Hello;
-use mqcontainer::protocol::ids::{BrokerId, PhysicalOffset, QueueOffset};
-use mqcontainer::proxy::api::{Code, SendMessageRequest};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ha::Hello;
+use mqcontainer_protocol::ids::{BrokerId, PhysicalOffset, QueueOffset};
+use mqcontainer_proxy::api::{Code, SendMessageRequest};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;

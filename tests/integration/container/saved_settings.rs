@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::Path;
 
-use mqcontainer::config::{Change, Config, rewrite};
-use mqcontainer::container;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
+use mqcontainer::internal;
+use mqcontainer_config::{Change, Config, rewrite};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
 
 use crate::support::process::Process;
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, java_conf};
@@ -102,7 +102,7 @@ fn a_broker_with_a_local_proxy_refuses_to_change_its_name_servers() -> TestResul
     let conf = dir.path().join("a.conf");
     fs::write(&conf, java_conf("a", 10_911, &dir.path().join("a")))?;
     let json = serde_json::json!({ "proxyMode": "local", "namesrvAddr": "127.0.0.1:1", "brokerConfigPath": conf });
-    let (config, _) = Config::load(Path::new("p.json"), json.to_string().as_bytes(), &container::host_env()).unwrap();
+    let (config, _) = Config::load(Path::new("p.json"), json.to_string().as_bytes(), &internal::host_env()).unwrap();
     let errors = config.brokers[0].update("namesrvAddr=127.0.0.1:2").unwrap_err().to_string();
     assert!(errors.contains("the Proxy in this process would keep its NameServers"), "{errors}");
     Ok(())
@@ -118,5 +118,5 @@ fn a_new_line_has_the_ending_of_the_file_and_does_not_continue_the_last_value() 
 
 #[test]
 fn a_byte_order_mark_is_not_part_of_the_first_key_of_a_latin_1_file() {
-    assert_eq!(mqcontainer::config::text_of_properties(b"\xef\xbb\xbfa=1\n# \xd6"), "a=1\n# \u{d6}");
+    assert_eq!(mqcontainer_config::text_of_properties(b"\xef\xbb\xbfa=1\n# \xd6"), "a=1\n# \u{d6}");
 }

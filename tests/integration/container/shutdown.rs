@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::container::State;
-use mqcontainer::env::Env;
+use mqcontainer::State;
+use mqcontainer_env::Env;
 
 use crate::support::child::Child;
 use crate::support::clock::SkippingClock;

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::pull::PullResponse;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::pull::PullResponse;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::record::{BodyCrc, records};
 use serde_json::Value;
 
 use crate::support::{

@@ -1,10 +1,10 @@
 //! Causes for which a consumer could stall, at a broker's port and at the Proxy's remoting port: a graceful stop,
 //! heartbeats without subscriptions, and other consumers that have stopped reading.
 
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::pop::{PopRequest, init_mode};
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::pop::{PopRequest, init_mode};
+use mqcontainer_protocol::ids::QueueOffset;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 

@@ -8,10 +8,10 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
-use mqcontainer::container::State;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer::State;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command;
+use mqcontainer_protocol::ids::QueueOffset;
 use tempfile::TempDir;
 
 use crate::support::child::Child;

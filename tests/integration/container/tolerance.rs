@@ -1,13 +1,13 @@
 //! Tests of a whole container with clients that differ from today's Java client.
 
 use bytes::BytesMut;
-use mqcontainer::auth::{Credentials, Secret, Signature};
-use mqcontainer::protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupTable};
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
-use mqcontainer::protocol::{frame, json};
+use mqcontainer_auth::{Credentials, Secret, Signature};
+use mqcontainer_protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupTable};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
+use mqcontainer_protocol::{frame, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

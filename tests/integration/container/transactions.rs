@@ -3,16 +3,16 @@
 
 use std::sync::{Arc, Mutex};
 
-use mqcontainer::broker::ReplicaRole;
-use mqcontainer::broker::features::transactions::CHECKPOINT_GROUP;
-use mqcontainer::env::Tasks;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::send::SendResponse;
-use mqcontainer::protocol::headers::transaction::{CheckTransactionState, EndTransaction};
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueOffset};
-use mqcontainer::protocol::{message_id, sys_flag, topic_name};
-use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, Transport};
+use mqcontainer_broker::ReplicaRole;
+use mqcontainer_broker::features::transactions::CHECKPOINT_GROUP;
+use mqcontainer_env::Tasks;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::send::SendResponse;
+use mqcontainer_protocol::headers::transaction::{CheckTransactionState, EndTransaction};
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueOffset};
+use mqcontainer_protocol::{message_id, sys_flag, topic_name};
+use mqcontainer_remoting::{Client, Connection, Limits, Request, Service, Transport};
 
 use crate::container::controller_mode::{LONG_HEARTBEAT_TIMEOUT, find_in_role, group_tables, start};
 use crate::container::fleet::{Fleet, FleetSettings, SIZE, query_offset};

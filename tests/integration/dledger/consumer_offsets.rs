@@ -2,10 +2,10 @@
 //!
 //! The leader replicates consumer offsets by writing them to the commit log as records, twice a second.
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::offset::{OffsetResponse, QueryConsumerOffsetRequest, UpdateConsumerOffsetRequest};
-use mqcontainer::protocol::ids::{QueueId, QueueOffset};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::offset::{OffsetResponse, QueryConsumerOffsetRequest, UpdateConsumerOffsetRequest};
+use mqcontainer_protocol::ids::{QueueId, QueueOffset};
 
 use super::group::{Group, commit_log_bytes};
 use super::{ALL_MEMBERS, Producer, TOPIC, all_except};

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use mqcontainer::env::SystemDisk;
-use mqcontainer::store::ShortLog;
+use mqcontainer_env::SystemDisk;
+use mqcontainer_store::ShortLog;
 
 use super::group::Group;
 use super::{ALL_MEMBERS, LONG_ELECTION_TIMEOUT, Producer, TOPIC, all_except};

@@ -1,8 +1,8 @@
 //! Test of a queue whose messages have all expired, in a DLedger group in which one member's disk is replaced.
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
 
 use super::group::Group;
 use super::{ALL_MEMBERS, TOPIC, send_to_new_leader};

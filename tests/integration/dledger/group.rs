@@ -1,5 +1,5 @@
 //! Test harness for a DLedger group: three brokers, started as a container would start them. Their Raft messages
-//! (envelopes) are passed between them inside this process.
+//! (parcels) are passed between them inside this process.
 //!
 //! ```text
 //! n0 --local link--> n1    the log is replicated in process
@@ -15,16 +15,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mqcontainer::broker::{self, LocalLinks, MasterAddresses, PeerChannels, RaftStatus, StartedBroker};
-use mqcontainer::config::{Broker, Config, Role};
-use mqcontainer::container;
-use mqcontainer::env::{Clock, Env, Tasks, mailbox};
-use mqcontainer::ports::{OpenPort, PortTable};
-use mqcontainer::protocol::raft::{MemberId, Parcel};
-use mqcontainer::remoting::{Client, Limits, Service, Transport};
-use mqcontainer::replication::link::security::LinkSecurity;
-use mqcontainer::replication::link::tcp::Listener;
-use mqcontainer::store::Progress;
+use mqcontainer::internal;
+use mqcontainer_broker::{self as broker, LocalLinks, MasterAddresses, PeerChannels, RaftStatus, StartedBroker};
+use mqcontainer_config::{Broker, Config, Role};
+use mqcontainer_env::{Clock, Env, Tasks, mailbox};
+use mqcontainer_ports::{OpenPort, PortTable};
+use mqcontainer_protocol::raft::{MemberId, Parcel};
+use mqcontainer_remoting::{Client, Limits, Service, Transport};
+use mqcontainer_replication::link::security::LinkSecurity;
+use mqcontainer_replication::link::tcp::Listener;
+use mqcontainer_store::Progress;
 use tokio::sync::watch;
 
 use crate::support::{NO_FAST_FAILURE, TestResult, free_port, unless_deleted, until};
@@ -46,7 +46,7 @@ pub struct Group {
     handles: Handles,
     isolated: Arc<Mutex<BTreeSet<MemberId>>>,
     /// The channel on which the members send their Raft messages.
-    envelopes: mailbox::Sender<Parcel>,
+    parcels: mailbox::Sender<Parcel>,
     /// The in-process replication endpoints of the members that have one.
     local_links: watch::Sender<LocalLinks>,
     dir: tempfile::TempDir,
@@ -62,7 +62,7 @@ pub fn config(dir: &Path, tables: &str) -> Config {
         dir.display()
     );
     // `host_env()` gives the configuration loader the host's files, environment variables and IP address.
-    match Config::load(Path::new("container.toml"), text.as_bytes(), &container::host_env()) {
+    match Config::load(Path::new("container.toml"), text.as_bytes(), &internal::host_env()) {
         Ok((config, _)) => config,
         Err(errors) => panic!("{errors}\n{text}"),
     }
@@ -100,9 +100,9 @@ impl Group {
         let dir = tempfile::tempdir()?;
         let config = group_config(dir.path(), count, settings);
         let env = crate::support::environment(&config)?;
-        let (envelopes, outgoing) = mailbox::bounded(1_024);
+        let (parcels, outgoing) = mailbox::bounded(1_024);
         let (handles, isolated) = (Handles::default(), Arc::<Mutex<BTreeSet<MemberId>>>::default());
-        tokio::spawn(deliver_envelopes(outgoing, Arc::clone(&handles), Arc::clone(&isolated)));
+        tokio::spawn(deliver_parcels(outgoing, Arc::clone(&handles), Arc::clone(&isolated)));
         Ok(Group {
             env,
             transport: Transport::new(Limits::default()),
@@ -110,7 +110,7 @@ impl Group {
             running: BTreeMap::new(),
             handles,
             isolated,
-            envelopes,
+            parcels,
             local_links: watch::channel(LocalLinks::new()).0,
             dir,
         })
@@ -126,7 +126,7 @@ impl Group {
         self.dir.path().join(format!("n{member}"))
     }
 
-    pub fn store_options(&self, member: u32) -> mqcontainer::config::StoreOptions {
+    pub fn store_options(&self, member: u32) -> mqcontainer_config::StoreOptions {
         self.config[member as usize].store.clone()
     }
 
@@ -145,7 +145,7 @@ impl Group {
     pub async fn start(&mut self, member: u32) -> TestResult<()> {
         let config = Arc::clone(&self.config[member as usize]);
         let running =
-            start(&self.env, &self.transport, &config, self.envelopes.clone(), self.local_links.subscribe()).await?;
+            start(&self.env, &self.transport, &config, self.parcels.clone(), self.local_links.subscribe()).await?;
         self.handles.lock().unwrap().insert(MemberId(member), running.started.handle.clone());
         // Members 0 and 1 get a local link. Member 2 is reached over TCP.
         if member < 2 {
@@ -275,20 +275,20 @@ pub async fn start(
     env: &Env,
     transport: &Arc<Transport>,
     config: &Arc<Broker>,
-    envelopes: mailbox::Sender<Parcel>,
+    parcels: mailbox::Sender<Parcel>,
     local_links: watch::Receiver<LocalLinks>,
 ) -> TestResult<RunningBroker> {
     let broker_label: Arc<str> = config.identity.to_string().into();
     let tasks = Tasks::new();
     let (ip, port) = (config.addresses.client, config.ports.ha);
     // Retry, because the HA port may still be in use just after the broker's previous run.
-    let mut listening = mqcontainer::env::listen(SocketAddr::new(ip, port), mqcontainer::remoting::BACKLOG);
+    let mut listening = mqcontainer_env::listen(SocketAddr::new(ip, port), mqcontainer_remoting::BACKLOG);
     for _ in 0..100 {
         if listening.is_ok() {
             break;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
-        listening = mqcontainer::env::listen(SocketAddr::new(ip, port), mqcontainer::remoting::BACKLOG);
+        listening = mqcontainer_env::listen(SocketAddr::new(ip, port), mqcontainer_remoting::BACKLOG);
     }
     let client = Client::new(&broker_label, transport, Arc::clone(&env.clock), &tasks, None);
     let channels = PeerChannels {
@@ -299,11 +299,11 @@ pub async fn start(
         upstream: Arc::new(watch::channel(MasterAddresses::default()).0),
         members: watch::channel(None).1,
         escapes: mailbox::bounded(1).0,
-        archive: mqcontainer::broker::ArchiveResources::new(&mqcontainer::config::ArchiveOptions::default()),
-        disk_shares: mqcontainer::store::DiskShares::default(),
+        archive: mqcontainer_broker::ArchiveResources::new(&mqcontainer_config::ArchiveOptions::default()),
+        disk_shares: mqcontainer_store::DiskShares::default(),
         neighbors: broker::Neighbors::default(),
         name_servers: Arc::new(Vec::new),
-        outgoing_raft_messages: Arc::new(move |parcel: Parcel| envelopes.try_send(parcel).is_ok()),
+        outgoing_raft_messages: Arc::new(move |parcel: Parcel| parcels.try_send(parcel).is_ok()),
         local_links,
         access: broker::AccessContext::default(),
     };
@@ -317,7 +317,7 @@ pub async fn start(
 }
 
 /// Delivers Raft messages to the running brokers, except messages to or from an isolated member.
-async fn deliver_envelopes(
+async fn deliver_parcels(
     mut outgoing: mailbox::Receiver<Parcel>,
     handles: Handles,
     isolated: Arc<Mutex<BTreeSet<MemberId>>>,

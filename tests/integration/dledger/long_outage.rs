@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
 
 use super::group::Group;
 use super::{ALL_MEMBERS, TOPIC, all_except, send_to_new_leader};

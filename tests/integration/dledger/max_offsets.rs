@@ -2,10 +2,10 @@
 
 use std::error::Error;
 
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::offset::OffsetResponse;
-use mqcontainer::raft::Role;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::offset::OffsetResponse;
+use mqcontainer_raft::Role;
 
 use super::group::Group;
 use super::{ALL_MEMBERS, Producer, TOPIC, response_code};

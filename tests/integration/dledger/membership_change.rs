@@ -4,8 +4,8 @@
 
 use std::path::Path;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 
 use crate::application::Application;
 use crate::support::{TestClient, TestContainer, TestResult, configuration, free_port, member_tables, until};

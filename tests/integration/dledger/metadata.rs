@@ -1,14 +1,14 @@
 //! Tests of topic and subscription group metadata in a DLedger group. Every acknowledged change is present on the next
 //! leader, with its settings, and a deleted topic restarts at queue offset 0.
 
-use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
-use mqcontainer::protocol::body::topic::TopicConfig;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::group_admin::GroupRequest;
-use mqcontainer::protocol::headers::topic_admin::{CreateTopicRequest, TopicConfigRequest, TopicRequest};
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::json;
+use mqcontainer_protocol::body::group::SubscriptionGroupConfig;
+use mqcontainer_protocol::body::topic::TopicConfig;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::group_admin::GroupRequest;
+use mqcontainer_protocol::headers::topic_admin::{CreateTopicRequest, TopicConfigRequest, TopicRequest};
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::json;
 
 use super::group::Group;
 use super::{LONG_ELECTION_TIMEOUT, response_code, send_to_new_leader};

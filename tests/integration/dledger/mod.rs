@@ -14,12 +14,12 @@ mod metadata;
 use std::sync::Arc;
 
 use group::{Group, config};
-use mqcontainer::broker::LocalLinks;
-use mqcontainer::config::Role;
-use mqcontainer::env::mailbox;
-use mqcontainer::protocol::codes::response;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::remoting::{Limits, Transport};
+use mqcontainer_broker::LocalLinks;
+use mqcontainer_config::Role;
+use mqcontainer_env::mailbox;
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_remoting::{Limits, Transport};
 use tokio::sync::watch;
 
 use crate::support::{DEADLINE, Refused, TestClient, TestResult, free_port, until};

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use mqcontainer::env::mailbox::{self, Receiver, Sender};
-use mqcontainer::namesrv::Settings;
-use mqcontainer::protocol::codes::request as code;
-use mqcontainer::protocol::codes::response::{SYSTEM_BUSY, SYSTEM_ERROR};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::remoting::{self, Connection, ReplySlot, Request, Service};
+use mqcontainer_env::mailbox::{self, Receiver, Sender};
+use mqcontainer_namesrv::Settings;
+use mqcontainer_protocol::codes::request as code;
+use mqcontainer_protocol::codes::response::{SYSTEM_BUSY, SYSTEM_ERROR};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_remoting::{self as remoting, Connection, ReplySlot, Request, Service};
 
 use crate::namesrv::harness::{DEADLINE, Harness, NameServer, registration_body, request};
 

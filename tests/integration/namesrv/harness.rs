@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::env::{Env, IoPool, SystemClock, SystemDisk, SystemEntropy, Tasks};
-use mqcontainer::namesrv::{self, Handle, Options, Settings};
-use mqcontainer::protocol::body::register::RegisterBrokerBody;
-use mqcontainer::protocol::body::topic::TopicConfig;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::remoting::{self, Client, Limits, Transport};
+use mqcontainer_env::{Env, IoPool, SystemClock, SystemDisk, SystemEntropy, Tasks};
+use mqcontainer_namesrv::{self as namesrv, Handle, Options, Settings};
+use mqcontainer_protocol::body::register::RegisterBrokerBody;
+use mqcontainer_protocol::body::topic::TopicConfig;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_remoting::{self as remoting, Client, Limits, Transport};
 
 use crate::support::simulation;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use mqcontainer::protocol::command::Command;
-use mqcontainer::remoting::Limits;
-use mqcontainer::remoting::lookup::{Answers, Cause, Failure, Lookup};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_remoting::Limits;
+use mqcontainer_remoting::lookup::{Answers, Cause, Failure, Lookup};
 
 use super::harness::{DEADLINE, Harness, request};
 use crate::support::remoting::{HOLD, Server, until};

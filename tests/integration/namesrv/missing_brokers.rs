@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use mqcontainer::admin::AdminClient;
-use mqcontainer::env::Clock;
-use mqcontainer::namesrv::Settings;
-use mqcontainer::protocol::codes::request as code;
-use mqcontainer::protocol::command::Command;
+use mqcontainer_env::Clock;
+use mqcontainer_namesrv::Settings;
+use mqcontainer_protocol::codes::request as code;
+use mqcontainer_protocol::command::Command;
 
 use super::harness::{Harness, registration_body, request};
 use crate::support::clock;

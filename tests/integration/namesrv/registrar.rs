@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use mqcontainer::broker::Members;
-use mqcontainer::container::registration::{ActingMasterOptions, NameServerStatus, Registrar, Registration};
-use mqcontainer::namesrv::{RouteCounts, Settings};
-use mqcontainer::protocol::codes::request as code;
-use mqcontainer::protocol::ids::{BrokerId, BrokerIdentity};
+use mqcontainer::internal::{ActingMasterOptions, NameServerStatus, Registrar, Registration};
+use mqcontainer_broker::Members;
+use mqcontainer_namesrv::{RouteCounts, Settings};
+use mqcontainer_protocol::codes::request as code;
+use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
 
 use crate::namesrv::harness::{DEADLINE, Harness, NameServer, registration_body, request};
 
@@ -60,7 +60,7 @@ async fn brokers_register_everywhere_despite_an_unreachable_name_server() {
     let one = harness.start_name_server(home.path(), 0, Settings::default()).await;
     let two = harness.start_name_server(home.path(), 0, Settings::default()).await;
     // The unreachable NameServer is a port that was bound and released again.
-    let unreachable = mqcontainer::remoting::bind(([127, 0, 0, 1], 0).into(), 1).unwrap().local_addr().to_string();
+    let unreachable = mqcontainer_remoting::bind(([127, 0, 0, 1], 0).into(), 1).unwrap().local_addr().to_string();
     let list = [one.address.to_string(), unreachable.clone(), two.address.to_string()];
     let registrar = Registrar::start(&list, &harness.env, &harness.transport);
 
@@ -236,7 +236,7 @@ async fn a_registration_that_exceeds_a_frame_is_compressed() {
     // Two topics with huge attributes make the registration as large as 92,000 topics would, and are quicker to build.
     let mut large = Registration { timeout: DEADLINE, ..registration("a", 1, &["T", "U"]) };
     for topic in large.body.topic_config_serialize_wrapper.topic_config_table.values_mut() {
-        topic.attributes.insert("padding".to_owned(), "x".repeat(mqcontainer::protocol::frame::MAX_FRAME / 2));
+        topic.attributes.insert("padding".to_owned(), "x".repeat(mqcontainer_protocol::frame::MAX_FRAME / 2));
     }
     registrar.update(large).await;
     wait_for_registered(&registrar, &[(&server, 1)]).await;

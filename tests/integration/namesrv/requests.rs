@@ -2,9 +2,9 @@
 //!
 //! Expected responses are written as `code | remark | fields | body`, without the empty parts. Code 0 means success.
 
-use mqcontainer::namesrv::{Rules, Settings};
-use mqcontainer::protocol::codes::request as code;
-use mqcontainer::protocol::command::Command;
+use mqcontainer_namesrv::{Rules, Settings};
+use mqcontainer_protocol::codes::request as code;
+use mqcontainer_protocol::command::Command;
 
 use crate::namesrv::harness::{Harness, registration_body, request};
 
@@ -205,12 +205,12 @@ async fn kv_config_survives_restart_and_corruption_is_reported() {
     server.stop().await;
 
     std::fs::write(home.path().join(file), "{\"configTable\":").unwrap();
-    let options = mqcontainer::namesrv::Options {
+    let options = mqcontainer_namesrv::Options {
         kv_config: home.path().join(file),
         settings: Settings::default(),
-        limits: mqcontainer::namesrv::Limits::default(),
+        limits: mqcontainer_namesrv::Limits::default(),
     };
-    let error = mqcontainer::namesrv::start(options, &harness.env, &harness.transport).await.err().unwrap().to_string();
+    let error = mqcontainer_namesrv::start(options, &harness.env, &harness.transport).await.err().unwrap().to_string();
     assert!(error.contains("kvConfig.json") && error.contains("repair the file"), "{error}");
 }
 
@@ -346,22 +346,22 @@ async fn members_are_notified_of_min_broker_id_change() {
 /// A fake slave that records the requests it receives.
 struct FakeSlave {
     address: std::net::SocketAddr,
-    pushes: tokio::sync::Mutex<mqcontainer::env::mailbox::Receiver<Command>>,
+    pushes: tokio::sync::Mutex<mqcontainer_env::mailbox::Receiver<Command>>,
 }
 
-struct RequestRecorder(mqcontainer::env::mailbox::Sender<Command>);
+struct RequestRecorder(mqcontainer_env::mailbox::Sender<Command>);
 
-impl mqcontainer::remoting::Service for RequestRecorder {
-    fn request(&self, request: mqcontainer::remoting::Request) {
+impl mqcontainer_remoting::Service for RequestRecorder {
+    fn request(&self, request: mqcontainer_remoting::Request) {
         self.0.try_send(request.command).unwrap();
     }
-    fn closed(&self, _connection: &mqcontainer::remoting::Connection) {}
+    fn closed(&self, _connection: &mqcontainer_remoting::Connection) {}
 }
 
 impl FakeSlave {
     fn start(harness: &Harness) -> FakeSlave {
-        let (sender, receiver) = mqcontainer::env::mailbox::bounded(16);
-        let listener = mqcontainer::remoting::bind(([127, 0, 0, 1], 0).into(), 16).unwrap();
+        let (sender, receiver) = mqcontainer_env::mailbox::bounded(16);
+        let listener = mqcontainer_remoting::bind(([127, 0, 0, 1], 0).into(), 16).unwrap();
         let address = listener.local_addr();
         listener.serve(
             &"slave".into(),

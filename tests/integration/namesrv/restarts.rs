@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use mqcontainer::admin::AdminClient;
-use mqcontainer::env::Clock;
-use mqcontainer::namesrv::Settings;
-use mqcontainer::protocol::codes::{language, request as code, response, version};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::namesrv::route_query;
-use mqcontainer::remoting::lookup::Lookup;
-use mqcontainer::remoting::{Limits, Transport};
+use mqcontainer_env::Clock;
+use mqcontainer_namesrv::Settings;
+use mqcontainer_protocol::codes::{language, request as code, response, version};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::namesrv::route_query;
+use mqcontainer_remoting::lookup::Lookup;
+use mqcontainer_remoting::{Limits, Transport};
 use tempfile::TempDir;
 
 use super::harness::{DEADLINE, Harness, NameServer, registration_body, request};

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mqcontainer::env::{Clock, SystemClock};
-use mqcontainer::ports::{Admission, AdmissionLimits, Lane, LaneLimits};
-use mqcontainer::protocol::codes::response::SYSTEM_BUSY;
-use mqcontainer::protocol::requests::Port;
-use mqcontainer::remoting::{CloseReason, Limits, Service};
+use mqcontainer_env::{Clock, SystemClock};
+use mqcontainer_ports::{Admission, AdmissionLimits, Lane, LaneLimits};
+use mqcontainer_protocol::codes::response::SYSTEM_BUSY;
+use mqcontainer_protocol::requests::Port;
+use mqcontainer_remoting::{CloseReason, Limits, Service};
 
 use crate::support::remoting::*;
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mqcontainer::env::mailbox::oneshot;
-use mqcontainer::env::{SystemClock, Tasks};
-use mqcontainer::protocol::codes::request::{GET_CONSUMER_RUNNING_INFO, NOTIFY_CONSUMER_IDS_CHANGED};
-use mqcontainer::protocol::command::{Command, FLAG_ONEWAY, FLAG_RESPONSE};
-use mqcontainer::remoting::{CallError, Client, CloseReason, Connection, Limits, PushError, Service, Transport};
+use mqcontainer_env::mailbox::oneshot;
+use mqcontainer_env::{SystemClock, Tasks};
+use mqcontainer_protocol::codes::request::{GET_CONSUMER_RUNNING_INFO, NOTIFY_CONSUMER_IDS_CHANGED};
+use mqcontainer_protocol::command::{Command, FLAG_ONEWAY, FLAG_RESPONSE};
+use mqcontainer_remoting::{CallError, Client, CloseReason, Connection, Limits, PushError, Service, Transport};
 
 use crate::support::remoting::*;
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use mqcontainer::env::{Clock, ClusterId, SystemClock, Tasks};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::remoting::{CallError, Client, Limits, Transport, TransportSecurity};
+use mqcontainer_env::{Clock, ClusterId, SystemClock, Tasks};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_remoting::{CallError, Client, Limits, Transport, TransportSecurity};
 
 use crate::support::remoting::*;
 

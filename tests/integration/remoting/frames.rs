@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use mqcontainer::env::let_others_run;
-use mqcontainer::protocol::codes::response::{REQUEST_CODE_NOT_SUPPORTED, SYSTEM_ERROR};
-use mqcontainer::protocol::codes::{language, version};
-use mqcontainer::protocol::command::Serialization;
-use mqcontainer::remoting::Limits;
+use mqcontainer_env::let_others_run;
+use mqcontainer_protocol::codes::response::{REQUEST_CODE_NOT_SUPPORTED, SYSTEM_ERROR};
+use mqcontainer_protocol::codes::{language, version};
+use mqcontainer_protocol::command::Serialization;
+use mqcontainer_remoting::Limits;
 
 use crate::support::remoting::*;
 
@@ -130,7 +130,7 @@ async fn large_frames_are_served_and_their_memory_is_released() {
             let mut bodies = Vec::new();
             while bodies.len() < 2 {
                 tokio::io::AsyncReadExt::read_buf(&mut reader, &mut received).await.unwrap();
-                while let Some(response) = mqcontainer::protocol::frame::decode(&mut received).unwrap() {
+                while let Some(response) = mqcontainer_protocol::frame::decode(&mut received).unwrap() {
                     bodies.push(response.body.to_bytes());
                 }
             }

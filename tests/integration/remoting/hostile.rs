@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use mqcontainer::protocol::command::{Command, FLAG_RESPONSE};
-use mqcontainer::remoting::{CloseReason, Limits};
+use mqcontainer_protocol::command::{Command, FLAG_RESPONSE};
+use mqcontainer_remoting::{CloseReason, Limits};
 use tokio::io::AsyncWriteExt;
 
 use crate::support::remoting::*;

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use mqcontainer::env::SystemClock;
-use mqcontainer::ports::{Admission, AdmissionLimits, Error};
-use mqcontainer::protocol::codes::request::PULL_MESSAGE;
-use mqcontainer::protocol::codes::response::{SERVICE_NOT_AVAILABLE, SYSTEM_ERROR};
-use mqcontainer::protocol::command::FLAG_RESPONSE;
-use mqcontainer::protocol::requests::Port;
-use mqcontainer::remoting::{CloseReason, Limits, ReplySlot, Service};
+use mqcontainer_env::SystemClock;
+use mqcontainer_ports::{Admission, AdmissionLimits, Error};
+use mqcontainer_protocol::codes::request::PULL_MESSAGE;
+use mqcontainer_protocol::codes::response::{SERVICE_NOT_AVAILABLE, SYSTEM_ERROR};
+use mqcontainer_protocol::command::FLAG_RESPONSE;
+use mqcontainer_protocol::requests::Port;
+use mqcontainer_remoting::{CloseReason, Limits, ReplySlot, Service};
 
 use crate::support::remoting::*;
 

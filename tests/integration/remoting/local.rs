@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mqcontainer::env::{SystemClock, Tasks};
-use mqcontainer::ports::{Admission, AdmissionLimits, LaneLimits};
-use mqcontainer::protocol::codes::request::NOTIFY_CONSUMER_IDS_CHANGED;
-use mqcontainer::protocol::codes::response;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::requests::Port;
-use mqcontainer::remoting::{CallError, Client, CloseReason, Connection, Limits, PushError, Service, Transport};
+use mqcontainer_env::{SystemClock, Tasks};
+use mqcontainer_ports::{Admission, AdmissionLimits, LaneLimits};
+use mqcontainer_protocol::codes::request::NOTIFY_CONSUMER_IDS_CHANGED;
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::requests::Port;
+use mqcontainer_remoting::{CallError, Client, CloseReason, Connection, Limits, PushError, Service, Transport};
 use tokio::task::JoinHandle;
 
 use crate::support::remoting::*;

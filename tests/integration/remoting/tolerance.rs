@@ -1,10 +1,10 @@
 //! Tests of correctly framed requests with unusual or unreadable headers, which never close a connection, and of the
 //! headers that old clients receive.
 
-use mqcontainer::protocol::codes::{language, response, version};
-use mqcontainer::protocol::command::{Command, Serialization};
-use mqcontainer::protocol::frame;
-use mqcontainer::remoting::Limits;
+use mqcontainer_protocol::codes::{language, response, version};
+use mqcontainer_protocol::command::{Command, Serialization};
+use mqcontainer_protocol::frame;
+use mqcontainer_remoting::Limits;
 
 use crate::support::remoting::*;
 

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 
 use super::group::{ACCESS_CONTROL, Group, Mode};
 use super::{BODY_AT, QUEUE_ID_AT, QUEUE_OFFSET_AT, numbered};

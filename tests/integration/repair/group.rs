@@ -7,15 +7,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use mqcontainer::Credentials;
-use mqcontainer::env::Env;
-use mqcontainer::protocol::body::findings::StoreFindings;
-use mqcontainer::protocol::body::verify::{VerifyAction, VerifyProgress, VerifyRequest, VerifyState};
-use mqcontainer::protocol::codes::{own, request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::operations::runtime_key;
-use mqcontainer::protocol::headers::send::SendResponse;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::message_id;
+use mqcontainer_env::Env;
+use mqcontainer_protocol::body::findings::StoreFindings;
+use mqcontainer_protocol::body::verify::{VerifyAction, VerifyProgress, VerifyRequest, VerifyState};
+use mqcontainer_protocol::codes::{own, request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::operations::runtime_key;
+use mqcontainer_protocol::headers::send::SendResponse;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::message_id;
 
 use super::{bodies, numbered};
 use crate::support::archive::metric;

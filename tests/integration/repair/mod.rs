@@ -6,8 +6,8 @@ mod group;
 mod pending_work;
 mod unreadable;
 
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::record::{BodyCrc, records};
 
 /// The positions in a record of its body, and of the lowest bytes of its queue id and queue offset.
 const BODY_AT: u64 = 88;

@@ -5,12 +5,12 @@ use std::fs;
 use std::io::Write;
 use std::time::Duration;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::lite::PopLiteRequest;
-use mqcontainer::protocol::headers::pop::{PopRequest, init_mode};
-use mqcontainer::protocol::ids::QueueId;
-use mqcontainer::protocol::topic_name::TIMER_PROGRESS;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::lite::PopLiteRequest;
+use mqcontainer_protocol::headers::pop::{PopRequest, init_mode};
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_protocol::topic_name::TIMER_PROGRESS;
 use serde_json::json;
 
 use super::group::{Group, Mode, Replica};

@@ -2,16 +2,16 @@
 //! same in every store, so a test can verify them regardless of the release that wrote it.
 
 use bytes::Bytes;
-use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
-use mqcontainer::protocol::body::lock::LockResponse;
-use mqcontainer::protocol::body::topic::TopicConfig;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::offset::{OffsetResponse, QueryConsumerOffsetRequest, UpdateConsumerOffsetRequest};
-use mqcontainer::protocol::headers::query::QueryMessageRequest;
-use mqcontainer::protocol::headers::topic_admin::{CreateTopicRequest, TopicRequest};
-use mqcontainer::protocol::ids::{Millis, QueueId, QueueOffset};
-use mqcontainer::protocol::json;
+use mqcontainer_protocol::body::group::SubscriptionGroupConfig;
+use mqcontainer_protocol::body::lock::LockResponse;
+use mqcontainer_protocol::body::topic::TopicConfig;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::offset::{OffsetResponse, QueryConsumerOffsetRequest, UpdateConsumerOffsetRequest};
+use mqcontainer_protocol::headers::query::QueryMessageRequest;
+use mqcontainer_protocol::headers::topic_admin::{CreateTopicRequest, TopicRequest};
+use mqcontainer_protocol::ids::{Millis, QueueId, QueueOffset};
+use mqcontainer_protocol::json;
 
 use crate::support::requests::command_with_body;
 use crate::support::{TestClient, TestResult, send_command, until};

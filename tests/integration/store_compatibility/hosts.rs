@@ -4,9 +4,9 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use mqcontainer::protocol::body::route::BrokerRecord;
-use mqcontainer::protocol::codes::own;
-use mqcontainer::protocol::json;
+use mqcontainer_protocol::body::route::BrokerRecord;
+use mqcontainer_protocol::codes::own;
+use mqcontainer_protocol::json;
 use serde_json::Value;
 
 use super::{contents, server};

@@ -1,7 +1,7 @@
 //! The light message queues of the fixture stores, from format version 3 on. One message is in both queues, and a group
 //! has consumed the first message of one.
 
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::ids::QueueOffset;
 
 use crate::support::light_queues::{commit_offset, query_offset, send};
 use crate::support::{TestClient, TestResult, create_topic_command};

@@ -17,7 +17,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use mqcontainer::store::file_names::RECENT_MASTER;
+use mqcontainer_store::file_names::RECENT_MASTER;
 use pending::Handles;
 use server::{Server, StoreDirs, Writer};
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use mqcontainer::store::file_names::GENERATION;
+use mqcontainer_store::file_names::GENERATION;
 
 use super::hosts::save;
 use super::server;

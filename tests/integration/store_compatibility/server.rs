@@ -8,9 +8,9 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::env::{Clock, Env};
-use mqcontainer::observe::build_info::STORE_FORMAT;
-use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer_env::{Clock, Env};
+use mqcontainer_observe::build_info::STORE_FORMAT;
+use mqcontainer_protocol::record::{BodyCrc, records};
 use tempfile::TempDir;
 
 use super::users;

@@ -2,9 +2,9 @@
 //! epochs, then as a slave with `syncFromLastFile`.
 
 use bytes::{Bytes, BytesMut};
-use mqcontainer::protocol::auto_switch::{MasterFrame, SlaveFrame};
-use mqcontainer::protocol::ha::{Epoch, FrameError};
-use mqcontainer::protocol::ids::{BrokerId, PhysicalOffset};
+use mqcontainer_protocol::auto_switch::{MasterFrame, SlaveFrame};
+use mqcontainer_protocol::ha::{Epoch, FrameError};
+use mqcontainer_protocol::ids::{BrokerId, PhysicalOffset};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

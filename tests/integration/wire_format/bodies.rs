@@ -4,11 +4,11 @@
 use std::fmt::Debug;
 
 use bytes::BytesMut;
-use mqcontainer::protocol::body::{connection, group, heartbeat, lock, progress, register, route, stats, topic};
-use mqcontainer::protocol::codes::request as code;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::record::{self, BodyCrc};
-use mqcontainer::protocol::{batch, json, properties_text};
+use mqcontainer_protocol::body::{connection, group, heartbeat, lock, progress, register, route, stats, topic};
+use mqcontainer_protocol::codes::request as code;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::record::{self, BodyCrc};
+use mqcontainer_protocol::{batch, json, properties_text};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

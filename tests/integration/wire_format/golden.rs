@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use bytes::{BufMut, BytesMut};
-use mqcontainer::protocol::codes::{request, request_name};
-use mqcontainer::protocol::command::{Command, Serialization};
-use mqcontainer::protocol::frame;
+use mqcontainer_protocol::codes::{request, request_name};
+use mqcontainer_protocol::command::{Command, Serialization};
+use mqcontainer_protocol::frame;
 
 use crate::wire_format::{bodies, headers};
 

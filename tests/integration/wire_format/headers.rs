@@ -1,9 +1,9 @@
 //! Checks of recorded headers: maps each request code to its header type, and verifies that the type keeps everything
 //! that Java sent.
 
-use mqcontainer::protocol::codes::request as code;
-use mqcontainer::protocol::command::{Command, ExtFields};
-use mqcontainer::protocol::headers::{
+use mqcontainer_protocol::codes::request as code;
+use mqcontainer_protocol::command::{Command, ExtFields};
+use mqcontainer_protocol::headers::{
     client, group_admin, namesrv, offset, pull, query, send, stats_admin, topic_admin,
 };
 

@@ -4,11 +4,11 @@
 //! `.fuzz/` runs the frame and record decoders under cargo-fuzz for longer campaigns.
 
 use bytes::BytesMut;
-use mqcontainer::protocol::codes::request::PULL_MESSAGE;
-use mqcontainer::protocol::frame::{self, MAX_FRAME};
-use mqcontainer::protocol::headers::{pull::PullRequest, send::SendRequest};
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
-use mqcontainer::protocol::{batch, json, properties};
+use mqcontainer_protocol::codes::request::PULL_MESSAGE;
+use mqcontainer_protocol::frame::{self, MAX_FRAME};
+use mqcontainer_protocol::headers::{pull::PullRequest, send::SendRequest};
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
+use mqcontainer_protocol::{batch, json, properties};
 
 use crate::wire_format::golden;
 

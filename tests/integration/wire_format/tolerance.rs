@@ -1,15 +1,15 @@
 //! Bodies and headers that some Java release accepts although no Java client writes them.
 
-use mqcontainer::protocol::body::assignment::{QueryAssignmentRequest, SetMessageRequestMode};
-use mqcontainer::protocol::body::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel};
-use mqcontainer::protocol::body::lite::LiteSubscription;
-use mqcontainer::protocol::body::topic::{TopicConfig, TopicFilterType};
-use mqcontainer::protocol::command::ExtFields;
-use mqcontainer::protocol::headers::{
+use mqcontainer_protocol::body::assignment::{QueryAssignmentRequest, SetMessageRequestMode};
+use mqcontainer_protocol::body::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel};
+use mqcontainer_protocol::body::lite::LiteSubscription;
+use mqcontainer_protocol::body::topic::{TopicConfig, TopicFilterType};
+use mqcontainer_protocol::command::ExtFields;
+use mqcontainer_protocol::headers::{
     client, controller, group_admin, namesrv, pop, pull, send, stats_admin, transaction,
 };
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::json::{from_java, from_request};
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::json::{from_java, from_request};
 
 #[test]
 fn names_match_in_any_letter_case_but_map_keys_are_kept() {

@@ -1,6 +1,6 @@
 //! The records of the trace topic. `tests/interop/trace.rs` exchanges them with Java.
 
-use mqcontainer::protocol::trace_record::{TraceEvent, TraceRecord, parse_all};
+use mqcontainer_protocol::trace_record::{TraceEvent, TraceRecord, parse_all};
 
 use crate::support::rng::SeededRng;
 

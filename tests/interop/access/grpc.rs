@@ -7,9 +7,9 @@ use std::path::Path;
 use std::thread;
 
 use mqcontainer::Credentials;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::remoting::{Limits, TlsClient, TlsClientOptions, Transport};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_remoting::{Limits, TlsClient, TlsClientOptions, Transport};
 use serde_json::json;
 use tokio::runtime::Runtime;
 

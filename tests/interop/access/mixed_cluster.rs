@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use mqcontainer::protocol::codes::response;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::pull::PullRequest;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::pull::PullRequest;
+use mqcontainer_protocol::ids::QueueOffset;
 use serde_json::json;
 
 use super::closed_cluster::{ACL_V2, CONTAINER, Cluster, broker, java_client, password, run_scenarios};

@@ -11,12 +11,12 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use mqcontainer::auth::{AccessTable, Credentials, PlainAcl, Signature, required_rights};
-use mqcontainer::protocol::body::access::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
-use mqcontainer::protocol::codes::request::*;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::frame;
-use mqcontainer::protocol::requests::Port;
+use mqcontainer_auth::{AccessTable, Credentials, PlainAcl, Signature, required_rights};
+use mqcontainer_protocol::body::access::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
+use mqcontainer_protocol::codes::request::*;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::frame;
+use mqcontainer_protocol::requests::Port;
 use serde_json::json;
 
 use crate::support::rng::SeededRng;

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mqcontainer::Credentials;
-use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::{json, topic_name};
+use mqcontainer_protocol::body::group::SubscriptionGroupConfig;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::{json, topic_name};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mqcontainer::env::{Clock, Env, SystemClock};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command as Request;
+use mqcontainer_env::{Clock, Env, SystemClock};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command as Request;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

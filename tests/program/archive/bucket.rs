@@ -9,7 +9,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use bytes::Bytes;
-use mqcontainer::env::{
+use mqcontainer_env::{
     AccessKey, Bucket, BucketCredentials, BucketOptions, InstanceCredentials, ObjectDirectory, ObjectEntry,
     ObjectStore, SystemDisk,
 };

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mqcontainer::env::{Bucket, BucketOptions, ObjectEntry, ObjectStore, SystemEntropy, probe_bucket};
+use mqcontainer_env::{Bucket, BucketOptions, ObjectEntry, ObjectStore, SystemEntropy, probe_bucket};
 
 use crate::support::minio::Minio;
 use crate::support::s3_mock::{Listing, Ranges, S3Mock, error, odd_names};

@@ -1,6 +1,6 @@
 //! Objects that are listed but cannot be read.
 
-use mqcontainer::protocol::codes::response;
+use mqcontainer_protocol::codes::response;
 
 use super::*;
 use crate::support::s3_mock::{S3Mock, error};

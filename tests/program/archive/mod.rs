@@ -15,11 +15,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use mqcontainer::env::{Env, ObjectDirectory, ObjectStore, SystemDisk};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer_env::{Env, ObjectDirectory, ObjectStore, SystemDisk};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::record::{BodyCrc, records};
 
 use crate::support::archive::{EXPIRING_LOG, fill_file, metric, newest_log_file, until_log_starts_at};
 use crate::support::faulty_disk::{Faults, FaultyDisk};

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use mqcontainer::protocol::codes::response;
+use mqcontainer_protocol::codes::response;
 
 use super::*;
 use crate::support::archive::log_files;

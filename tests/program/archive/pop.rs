@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mqcontainer::protocol::codes::response;
-use mqcontainer::proxy::api::{self, Code, ReceiveMessageRequest};
+use mqcontainer_protocol::codes::response;
+use mqcontainer_proxy::api::{self, Code, ReceiveMessageRequest};
 
 use super::*;
 use crate::support::clock::SkippingClock;

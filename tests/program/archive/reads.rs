@@ -1,6 +1,6 @@
 //! Every kind of read, for messages whose commit log files are gone.
 
-use mqcontainer::protocol::codes::response;
+use mqcontainer_protocol::codes::response;
 
 use super::*;
 use crate::support::consumer::Consumer;
@@ -71,7 +71,7 @@ async fn archived_messages_are_popped_retried_and_become_archived_dead_letters(
     // A message in flight from the archive neither keeps a commit log file nor needs a copy.
     broker.expire_log().await;
     let kept =
-        broker.client.offset(&broker.address, request::GET_MAX_OFFSET, mqcontainer::protocol::topic_name::POP_KEPT);
+        broker.client.offset(&broker.address, request::GET_MAX_OFFSET, mqcontainer_protocol::topic_name::POP_KEPT);
     assert_eq!(kept.await?.0, 0);
 
     assert_eq!(consumer.pop("t", 2, 100).await.len(), 2);

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use mqcontainer::remoting::TlsClientOptions;
+use mqcontainer_remoting::TlsClientOptions;
 
 use crate::support::cluster::{Cluster, Mode};
 use crate::support::load::Load;

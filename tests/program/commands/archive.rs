@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use mqcontainer::env::ObjectStore;
+use mqcontainer_env::ObjectStore;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

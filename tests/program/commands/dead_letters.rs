@@ -5,8 +5,8 @@
 
 use std::time::{Duration, Instant};
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 use serde_json::json;
 
 use super::{FAILED, INCOMPLETE, column, numbers, one_master, start};

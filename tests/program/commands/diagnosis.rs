@@ -7,10 +7,10 @@ use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
-use mqcontainer::env::{SystemClock, Tasks};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, Transport};
+use mqcontainer_env::{SystemClock, Tasks};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_remoting::{Client, Connection, Limits, Request, Service, Transport};
 use serde_json::{Value, json};
 
 use super::failures::register_dead_broker;

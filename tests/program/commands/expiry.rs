@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::env::{Clock, SystemClock};
+use mqcontainer_env::{Clock, SystemClock};
 
 use super::diagnosis::SKIP_MACHINE_CHECKS;
 use super::{FAILED, UNHEALTHY, one_master};

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use mqcontainer::admin::{AdminClient, Broker};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::{Command, FLAG_RESPONSE};
-use mqcontainer::protocol::frame;
-use mqcontainer::protocol::headers::namesrv::RegisterBrokerRequest;
-use mqcontainer::protocol::headers::send::SendResponse;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::{Command, FLAG_RESPONSE};
+use mqcontainer_protocol::frame;
+use mqcontainer_protocol::headers::namesrv::RegisterBrokerRequest;
+use mqcontainer_protocol::headers::send::SendResponse;
 use serde_json::{Value, json};
 
 use super::{FAILED, INCOMPLETE, UNHEALTHY, column, dledger_tables, numbers, one_master, start};

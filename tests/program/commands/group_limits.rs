@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::ids::QueueOffset;
 use serde_json::{Value, json};
 
 use super::{FAILED, INCOMPLETE, dledger_tables, one_master, start};

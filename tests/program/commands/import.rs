@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use mqcontainer::env::{Disk, SystemDisk};
+use mqcontainer_env::{Disk, SystemDisk};
 use tempfile::TempDir;
 
 use super::FAILED;

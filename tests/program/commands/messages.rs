@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use mqcontainer::admin::{Compression, DECOMPRESSED_BYTES_MAX};
-use mqcontainer::protocol::sys_flag::COMPRESSED;
+use mqcontainer_protocol::sys_flag::COMPRESSED;
 use serde_json::json;
 
 use super::{FAILED, INCOMPLETE, numbers, one_master, two_masters};

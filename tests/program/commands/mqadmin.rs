@@ -5,8 +5,8 @@
 
 use std::fs;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 
 use super::failures::register_dead_broker;
 use super::{FAILED, INCOMPLETE, one_master, two_masters};

@@ -1,10 +1,10 @@
 //! A reset reaches every consumer and every broker, or the command says that it has not.
 
-use mqcontainer::protocol::body::heartbeat::{ConsumerData, HeartbeatData, MessageModel, SubscriptionData};
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::{json, sys_flag};
+use mqcontainer_protocol::body::heartbeat::{ConsumerData, HeartbeatData, MessageModel, SubscriptionData};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::{json, sys_flag};
 use serde_json::json;
 
 use super::failures::register_dead_broker;

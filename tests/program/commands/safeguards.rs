@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use mqcontainer::env::Env;
+use mqcontainer_env::Env;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 

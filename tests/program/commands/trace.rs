@@ -1,7 +1,7 @@
 //! Tests of `mqcontainer trace` with remoting clients. Those with gRPC clients are in `container/proxy/trace_command.rs`.
 
-use mqcontainer::protocol::body::heartbeat::{ConsumerData, MessageModel, SubscriptionData};
-use mqcontainer::protocol::properties;
+use mqcontainer_protocol::body::heartbeat::{ConsumerData, MessageModel, SubscriptionData};
+use mqcontainer_protocol::properties;
 use serde_json::{Value, json};
 
 use super::{FAILED, INCOMPLETE, column, one_master, two_masters};

@@ -1,11 +1,11 @@
 //! Members of one group that have different filters.
 
-use mqcontainer::protocol::codes::response;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::java_hash::string_hash;
-use mqcontainer::protocol::record::{BodyCrc, records};
-use mqcontainer::proxy::api::{Code, Duration, FilterType, ReceiveMessageRequest};
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::java_hash::string_hash;
+use mqcontainer_protocol::record::{BodyCrc, records};
+use mqcontainer_proxy::api::{Code, Duration, FilterType, ReceiveMessageRequest};
 use serde_json::json;
 
 use super::*;

@@ -3,8 +3,8 @@
 mod filters;
 mod retries;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::properties;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::properties;
 
 use crate::support::cluster::{Cluster, Mode};
 use crate::support::grpc::{GROUP, TOPIC};

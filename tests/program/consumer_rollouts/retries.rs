@@ -1,7 +1,7 @@
 //! The pending retries of a group that changes its kind of client.
 
-use mqcontainer::protocol::body::heartbeat::{ConsumeType, ConsumerData, SubscriptionData};
-use mqcontainer::proxy::api::{ClientType, Code};
+use mqcontainer_protocol::body::heartbeat::{ConsumeType, ConsumerData, SubscriptionData};
+use mqcontainer_proxy::api::{ClientType, Code};
 
 use super::*;
 use crate::support::consumer::Consumer;

@@ -14,7 +14,7 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use mqcontainer::env::ChildProcess;
+use mqcontainer_env::ChildProcess;
 use tempfile::TempDir;
 
 use crate::support::namespaces::{mount_passwd, run_isolated};

@@ -75,7 +75,7 @@ fn measures_the_brokers_of_a_file_without_its_ports_stores_nameserver_or_bucket(
 
 #[test]
 fn slow_measures_the_default_file() -> TestResult<()> {
-    let dir = directory_with(&[("container.toml", mqcontainer::config::BUILT_IN)])?;
+    let dir = directory_with(&[("container.toml", mqcontainer::internal::BUILT_IN)])?;
     let (report, json) = measure(dir.path(), "container.toml")?;
     let expected =
         [group("broker-a", Some("master_slave"), 2, 0, true), group("broker-d", Some("dledger"), 3, 0, true)];
@@ -120,7 +120,7 @@ fn slow_measures_all_hosts_of_a_cluster_file() -> TestResult<()> {
 
 #[test]
 fn refuses_what_it_cannot_measure_or_what_would_harm_a_store() -> TestResult<()> {
-    let dir = directory_with(&[("container.toml", mqcontainer::config::BUILT_IN), ("one.conf", "brokerName=a")])?;
+    let dir = directory_with(&[("container.toml", mqcontainer::internal::BUILT_IN), ("one.conf", "brokerName=a")])?;
     std::fs::create_dir_all(dir.path().join("data/broker-d-1/commitlog"))?;
     for (options, code, expected) in [
         ("--quick -c missing.toml", 1, "missing.toml"),

@@ -241,33 +241,22 @@ fn invalid_arguments_produce_helpful_errors() -> TestResult<()> {
 }
 
 #[test]
-fn bench_takes_a_config_option_on_either_side_and_ignores_a_missing_file_after_it() -> TestResult<()> {
-    const WARNING: &str = "warning: -c after bench has no effect";
+fn bench_takes_a_config_option_on_either_side() -> TestResult<()> {
     let mut server = Child::start_with(&broker_table("b0", free_port()))?;
     server.wait_until_ready()?;
     let run = |dir: &Path, arguments: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
         let output = command.args(arguments.split(' ')).current_dir(dir).output().unwrap();
         assert!(output.status.success(), "{arguments}: {:?}", output_text(&output));
-        output_text(&output).1
     };
-    // The file does not exist, so reading it would fail.
-    for arguments in [
-        "bench -c missing.toml send --warmup 0s --messages 10",
-        "bench send -c missing.toml --warmup 0s --messages 10",
-        "bench send --warmup 0s --messages 10 --config=missing.toml",
-        "bench consume --warmup 0s --duration 1s -c missing.toml",
-    ] {
-        assert!(run(server.dir(), arguments).contains(WARNING), "{arguments}");
-    }
 
     // `-c` selects the file from which the NameServer address is read.
     let (other_dir, file) = (tempfile::tempdir()?, server.dir().join("container.toml"));
-    let stderr = run(other_dir.path(), &format!("-c {} bench send --warmup 0s --messages 10", file.display()));
-    assert!(!stderr.contains(WARNING), "{stderr}");
-    let stderr = run(other_dir.path(), &format!("bench send --warmup 0s --messages 10 -c {}", file.display()));
-    assert!(!stderr.contains(WARNING), "{stderr}");
-    for arguments in ["-c missing.toml check", "check -c missing.toml", "run -c missing.toml"] {
+    run(other_dir.path(), &format!("-c {} bench send --warmup 0s --messages 10", file.display()));
+    run(other_dir.path(), &format!("bench send --warmup 0s --messages 10 -c {}", file.display()));
+    for arguments in
+        ["-c missing.toml check", "check -c missing.toml", "run -c missing.toml", "bench send -c missing.toml"]
+    {
         let output = Command::new(env!("CARGO_BIN_EXE_mqcontainer"))
             .args(arguments.split(' '))
             .current_dir(server.dir())

@@ -3,7 +3,7 @@
 mod bad_messages;
 mod key_moves;
 
-use mqcontainer::proxy::api::*;
+use mqcontainer_proxy::api::*;
 
 use crate::support::cluster::{Cluster, Mode};
 use crate::support::grpc::*;

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use mqcontainer::protocol::body::progress::{ConsumeStats, ConsumeStatsList, GroupProgress};
-use mqcontainer::protocol::codes::own;
+use mqcontainer_protocol::body::progress::{ConsumeStats, ConsumeStatsList, GroupProgress};
+use mqcontainer_protocol::codes::own;
 
 use super::*;
 use crate::support::requests::{command, command_with_body};

@@ -1,6 +1,6 @@
 //! The lag in the commands, on the status page and in the metrics, and what a drain waits for.
 
-use mqcontainer::protocol::java_hash;
+use mqcontainer_protocol::java_hash;
 use serde_json::{Value, json};
 
 use super::*;

@@ -6,14 +6,14 @@ mod random_changes;
 mod start;
 
 use mqcontainer::admin::AdminClient;
-use mqcontainer::protocol::body::heartbeat::{
+use mqcontainer_protocol::body::heartbeat::{
     ConsumeFromWhere, ConsumeType, ConsumerData, HeartbeatData, SubscriptionData,
 };
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::json;
-use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::json;
+use mqcontainer_protocol::record::{BodyCrc, records};
 
 use crate::support::archive::{EXPIRING_LOG, fill_file, newest_log_file, until_log_starts_at};
 use crate::support::shell::Shell;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mqcontainer::config::Broker;
-use mqcontainer::env::ObjectStore;
-use mqcontainer::protocol::ids::{QueueId, QueueOffset};
-use mqcontainer::store::{ArchiveAccess, ArchiveCache, ReadMode, ScanLimit, View};
+use mqcontainer_config::Broker;
+use mqcontainer_env::ObjectStore;
+use mqcontainer_protocol::ids::{QueueId, QueueOffset};
+use mqcontainer_store::{ArchiveAccess, ArchiveCache, ReadMode, ScanLimit, View};
 
 use super::cluster::{Cluster, Mode};
 use crate::store::archive::coverage::Coverage;

@@ -9,12 +9,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::send::{SendRequest, SendResponse};
-use mqcontainer::protocol::ids::{QueueId, QueueOffset};
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
-use mqcontainer::store::{ReadMode, ReadRequest, View};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::send::{SendRequest, SendResponse};
+use mqcontainer_protocol::ids::{QueueId, QueueOffset};
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
+use mqcontainer_store::{ReadMode, ReadRequest, View};
 
 use crate::brokers::cluster::{Cluster, Coverage, Mode, config_with_small_files};
 use crate::brokers::damage::{self, DamagedGroup, Reference, Roles};

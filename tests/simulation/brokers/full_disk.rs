@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::{QueueId, QueueOffset};
-use mqcontainer::protocol::topic_name::WHEEL_TIMER;
-use mqcontainer::store::{ReadMode, ScanLimit};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::{QueueId, QueueOffset};
+use mqcontainer_protocol::topic_name::WHEEL_TIMER;
+use mqcontainer_store::{ReadMode, ScanLimit};
 
 use crate::brokers::timers::broker::{Broker, DELETES_UNREAD, START_MILLIS, TOPIC};
 use crate::brokers::unread::consume;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::send::{SendRequest, SendResponse};
-use mqcontainer::protocol::ids::{Millis, QueueId};
-use mqcontainer::protocol::message_id;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::send::{SendRequest, SendResponse};
+use mqcontainer_protocol::ids::{Millis, QueueId};
+use mqcontainer_protocol::message_id;
 
 use crate::brokers::invariants::offset_continuity::MaxOffsets;
 use crate::brokers::invariants::single_response::PendingRequests;

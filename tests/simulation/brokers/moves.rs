@@ -7,11 +7,11 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::message_id;
-use mqcontainer::protocol::record::{BodyCrc, records};
-use mqcontainer::protocol::sys_flag;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::message_id;
+use mqcontainer_protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::sys_flag;
 use serde_json::{Value, json};
 
 use super::cluster::AnyCluster;

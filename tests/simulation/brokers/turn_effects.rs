@@ -4,22 +4,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::broker::MasterAddresses;
-use mqcontainer::broker::basics::scan::Scan;
-use mqcontainer::broker::engine::core::Core;
-use mqcontainer::broker::engine::machine::{Host, LogWrite, PrePersistHook};
-use mqcontainer::broker::features::pull::long_poll::Pull;
-use mqcontainer::broker::messages::action::{Action, AfterCall, AfterEscape, MetadataFile, RequestId};
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::config::Broker;
-use mqcontainer::env::{Computation, Disk};
-use mqcontainer::protocol::codes::response;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::PhysicalOffset;
-use mqcontainer::protocol::raft::{Gossip, MemberId, Message, Term};
-use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
-use mqcontainer::raft::HardState;
-use mqcontainer::store::{Job, ReadMode, View};
+use mqcontainer_broker::MasterAddresses;
+use mqcontainer_broker::basics::scan::Scan;
+use mqcontainer_broker::engine::core::Core;
+use mqcontainer_broker::engine::machine::{Host, LogWrite, PrePersistHook};
+use mqcontainer_broker::features::pull::long_poll::Pull;
+use mqcontainer_broker::messages::action::{Action, AfterCall, AfterEscape, MetadataFile, RequestId};
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_config::Broker;
+use mqcontainer_env::{Computation, Disk};
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::PhysicalOffset;
+use mqcontainer_protocol::raft::{Gossip, MemberId, Message, Term};
+use mqcontainer_protocol::record::{BodyCrc, RecordView, records};
+use mqcontainer_raft::HardState;
+use mqcontainer_store::{Job, ReadMode, View};
 
 use super::cluster::address;
 

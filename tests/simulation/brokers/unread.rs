@@ -1,16 +1,16 @@
 //! What a master that is short of space keeps if `cleanFileForciblyEnable` is not set, and the expiry of delayed messages.
 
-use mqcontainer::broker::FetchedTable;
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::broker::tables::offsets::ConsumerOffsets;
-use mqcontainer::protocol::codes::{own, request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::pop::{PopResponse, init_mode};
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::pop::Receipts;
-use mqcontainer::protocol::record::{BodyCrc, records};
-use mqcontainer::protocol::topic_name;
-use mqcontainer::store::{ReadMode, StoreLimit};
+use mqcontainer_broker::FetchedTable;
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_broker::tables::offsets::ConsumerOffsets;
+use mqcontainer_protocol::codes::{own, request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::pop::{PopResponse, init_mode};
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::pop::Receipts;
+use mqcontainer_protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::topic_name;
+use mqcontainer_store::{ReadMode, StoreLimit};
 use serde_json::{Value, json};
 
 use crate::brokers::pops::consumers::command;

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::ids::{Moment, QueueId};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::ids::{Moment, QueueId};
 
 use super::timers::broker::{Broker, START_MILLIS};
 use crate::disk::Crash;

@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mqcontainer::env::{Disk, SystemDisk};
-use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::raft::{MemberId, Membership, Message, Term};
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
-use mqcontainer::quorum::epoch_log::EpochLog;
-use mqcontainer::quorum::{self, Effect, LogExtent, ReplicatedLog};
-use mqcontainer::raft::{self, Event, HardState, Raft};
-use mqcontainer::replication::epochs::{EpochSeed, Epochs};
-use mqcontainer::store::{Append, CommitOffsetSource, NewMessage, Options, Progress, ReadMode, Store};
+use mqcontainer_env::{Disk, SystemDisk};
+use mqcontainer_protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::raft::{MemberId, Membership, Message, Term};
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
+use mqcontainer_quorum::epoch_log::EpochLog;
+use mqcontainer_quorum::{self as quorum, Effect, LogExtent, ReplicatedLog};
+use mqcontainer_raft::{self as raft, Event, HardState, Raft};
+use mqcontainer_replication::epochs::{EpochSeed, Epochs};
+use mqcontainer_store::{Append, CommitOffsetSource, NewMessage, Options, Progress, ReadMode, Store};
 
 use crate::support;
 

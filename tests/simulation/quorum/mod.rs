@@ -6,7 +6,7 @@
 mod controller;
 mod member;
 
-use mqcontainer::protocol::raft::{MemberId, Message};
+use mqcontainer_protocol::raft::{MemberId, Message};
 
 use member::Member;
 

@@ -1,8 +1,8 @@
 //! Abstract log of records on a simulated disk that can lose data that was not fsynced.
 
-use mqcontainer::protocol::ids::PhysicalOffset;
-use mqcontainer::raft::{LogEnd, Term};
-use mqcontainer::replication::epochs::Epochs;
+use mqcontainer_protocol::ids::PhysicalOffset;
+use mqcontainer_raft::{LogEnd, Term};
+use mqcontainer_replication::epochs::Epochs;
 
 /// A log record, which starts at the end offset of the previous record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mqcontainer::protocol::ids::{Moment, PhysicalOffset};
-use mqcontainer::raft::{HardState, MemberId, Options, Raft, SuspectedLogLoss};
+use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
+use mqcontainer_raft::{HardState, MemberId, Options, Raft, SuspectedLogLoss};
 
 use crate::raft::log::Log;
 use crate::raft::network::StreamId;

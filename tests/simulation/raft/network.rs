@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mqcontainer::protocol::ha::Epoch;
+use mqcontainer_protocol::ha::Epoch;
 
 use crate::raft::log::Record;
 use crate::support::rng::SeededRng;

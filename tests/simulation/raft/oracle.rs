@@ -14,9 +14,9 @@
 
 use std::collections::VecDeque;
 
-use mqcontainer::protocol::ha::Epoch;
-use mqcontainer::protocol::ids::{Moment, PhysicalOffset};
-use mqcontainer::raft::{Action, Event, HardState, MemberId, Membership, Message, Options, Raft, Role, Term};
+use mqcontainer_protocol::ha::Epoch;
+use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
+use mqcontainer_raft::{Action, Event, HardState, MemberId, Membership, Message, Options, Raft, Role, Term};
 use raft_oracle::storage::MemStorage;
 use raft_oracle::{Config, RawNode, StateRole};
 

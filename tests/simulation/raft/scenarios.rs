@@ -4,8 +4,8 @@
 //! Log positions are given as the epoch (term) of the last record and the end offset in bytes. A term marker is the
 //! first record that a leader appends in its term.
 
-use mqcontainer::protocol::ids::{Moment, PhysicalOffset};
-use mqcontainer::raft::{
+use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
+use mqcontainer_raft::{
     Action, Event, HardState, LogEnd, MemberChange, MemberId, Membership, Message, Options, Raft, Role, Term,
 };
 

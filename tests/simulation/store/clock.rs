@@ -1,7 +1,7 @@
 //! Tests of how commit log files expire after a start with a clock that is far ahead.
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::protocol::ids::PhysicalOffset;
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_protocol::ids::PhysicalOffset;
 
 use crate::disk::Crash;
 use crate::store::retention::fill_log_files;

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::protocol::ids::{Millis, PhysicalOffset};
-use mqcontainer::store::{Event, KeyQuery};
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_protocol::ids::{Millis, PhysicalOffset};
+use mqcontainer_store::{Event, KeyQuery};
 
 use crate::disk::{Crash, uses_zero_window};
 use crate::runner;

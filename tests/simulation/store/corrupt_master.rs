@@ -1,9 +1,9 @@
 //! Tests of a replica whose master sends a corrupt commit log. Replication must get past the damage, and the replica
 //! must keep every intact message around it.
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueId};
-use mqcontainer::store::AppendError;
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId};
+use mqcontainer_store::AppendError;
 
 use crate::disk::Crash;
 use crate::store::corruption::{log_file, missing_messages};

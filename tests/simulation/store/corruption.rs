@@ -6,12 +6,12 @@
 
 use std::path::PathBuf;
 
-use mqcontainer::broker::features::scheduled::delay::reader::read_delayed_entries;
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
-use mqcontainer::protocol::topic_name::SCHEDULE;
-use mqcontainer::store::{ReadMode, ReadRequest};
+use mqcontainer_broker::features::scheduled::delay::reader::read_delayed_entries;
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
+use mqcontainer_protocol::topic_name::SCHEDULE;
+use mqcontainer_store::{ReadMode, ReadRequest};
 
 use crate::disk::Crash;
 use crate::runner;

@@ -2,14 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::Disk;
-use mqcontainer::protocol::filter::TagFilter;
-use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::java_hash::tags_code;
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
-use mqcontainer::protocol::topic_name::SCHEDULE;
-use mqcontainer::store::{FloorLimits, ReadError, ReadMode, ReadRequest, ReadResult, ScanLimit};
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_env::Disk;
+use mqcontainer_protocol::filter::TagFilter;
+use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::java_hash::tags_code;
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
+use mqcontainer_protocol::topic_name::SCHEDULE;
+use mqcontainer_store::{FloorLimits, ReadError, ReadMode, ReadRequest, ReadResult, ScanLimit};
 
 use crate::disk::Crash;
 use crate::store::corruption::log_file;

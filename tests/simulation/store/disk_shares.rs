@@ -5,11 +5,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::{DeviceId, Disk, Freeing, PoolId};
-use mqcontainer::protocol::ids::{Millis, PhysicalOffset};
-use mqcontainer::protocol::topic_name::DLEDGER_EPOCH;
-use mqcontainer::store::{AppendError, DiskShare, DiskShares, SpaceLimits, Standing, StoreLimit};
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_env::{DeviceId, Disk, Freeing, PoolId};
+use mqcontainer_protocol::ids::{Millis, PhysicalOffset};
+use mqcontainer_protocol::topic_name::DLEDGER_EPOCH;
+use mqcontainer_store::{AppendError, DiskShare, DiskShares, SpaceLimits, Standing, StoreLimit};
 
 use crate::disk::{Crash, SimDisk};
 use crate::store::replication::{bytes_at, catch_up, follower};

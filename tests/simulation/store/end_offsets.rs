@@ -4,10 +4,10 @@
 //! A `World` is one store on a simulated disk, with a model that lists the messages that the store must contain.
 //! `append_one` takes a topic, a queue id and a body length. A job is a blocking disk operation of the store.
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::Disk;
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
-use mqcontainer::store::Job;
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_env::Disk;
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId};
+use mqcontainer_store::Job;
 
 use crate::disk::Crash;
 use crate::store::replication::{catch_up, check_replica, follower};

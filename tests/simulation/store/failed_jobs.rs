@@ -1,9 +1,9 @@
 //! Tests of jobs that fail. The store must then reject all writes, and a restart must bring back every message that
 //! was not meant to be removed.
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
-use mqcontainer::store::{AppendError, Event};
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId};
+use mqcontainer_store::{AppendError, Event};
 
 use crate::disk::Crash;
 use crate::store::log_repair::{MAGIC_AT, QUEUE_OFFSET_AT, SIZE_AT, flip_bit, two_files};

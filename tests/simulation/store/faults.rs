@@ -6,17 +6,17 @@
 
 use std::path::Path;
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::Disk;
-use mqcontainer::protocol::ids::QueueId;
-use mqcontainer::store::{AppendError, Error, Event, Options};
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_env::Disk;
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_store::{AppendError, Error, Event, Options};
 
 use crate::disk::Crash;
 use crate::store::world::{LOG_FILE_BYTES, ROOT, World, message, options, path};
 
 const HOUR_MILLIS: i64 = 3_600_000;
 
-fn is_poisoned(result: &Result<mqcontainer::store::Appended, AppendError>) -> bool {
+fn is_poisoned(result: &Result<mqcontainer_store::Appended, AppendError>) -> bool {
     matches!(result, Err(AppendError::StoreFailed(_)))
 }
 

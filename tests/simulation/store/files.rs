@@ -7,10 +7,10 @@
 //! A consume queue entry has 20 bytes: commit log offset, size and tags code. The checkpoint has the store times of the
 //! flushed log and queues at bytes 0 and 8, and the log offset up to which the queues are flushed at byte 40.
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::{Disk, OpenMode};
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
-use mqcontainer::store::{AppendError, Error, Options, TopicError};
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_env::{Disk, OpenMode};
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId};
+use mqcontainer_store::{AppendError, Error, Options, TopicError};
 
 use crate::disk::Crash;
 use crate::store::world::{LOG_FILE_BYTES, QUEUE_FILE_BYTES, World, message, options, path};

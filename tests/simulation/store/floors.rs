@@ -1,11 +1,11 @@
 //! Floors on a simulated disk. The model derives each topic's floor from the records that are in the log, and the
 //! expected result of each search from a plain walk over its messages.
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::Disk;
-use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::topic_name::TOPIC_FLOORS;
-use mqcontainer::store::{FloorLimits, NewMessage, ReadMode, ScanLimit, TopicFloor};
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_env::Disk;
+use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::topic_name::TOPIC_FLOORS;
+use mqcontainer_store::{FloorLimits, NewMessage, ReadMode, ScanLimit, TopicFloor};
 
 use super::replication::{catch_up, follower};
 use super::world::{StoredMessage, World, message, options, path};

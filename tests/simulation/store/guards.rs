@@ -1,9 +1,9 @@
 //! Tests of the conditions under which the store declines to truncate, delete or hide messages.
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
-use mqcontainer::protocol::topic_name::TRANSACTION_HALF;
-use mqcontainer::store::{AppendError, CommitOffsetSource, FloorLimits, OldestPendingMessages, Options};
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueOffset};
+use mqcontainer_protocol::topic_name::TRANSACTION_HALF;
+use mqcontainer_store::{AppendError, CommitOffsetSource, FloorLimits, OldestPendingMessages, Options};
 
 use crate::store::log_repair::two_files;
 use crate::store::retention::{expire_all, fill_log_files};

@@ -3,10 +3,10 @@
 //! The store option `multi_dispatch` is true if the configuration keys `enableLmq` and `enableMultiDispatch` are both
 //! set.
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::Disk;
-use mqcontainer::protocol::ids::{Millis, QueueId};
-use mqcontainer::store::Append;
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_env::Disk;
+use mqcontainer_protocol::ids::{Millis, QueueId};
+use mqcontainer_store::Append;
 
 use crate::disk::Crash;
 use crate::store::world::{World, message, path};

@@ -4,10 +4,10 @@
 //! A `World` is one store on a simulated disk, with a model that lists the messages that the store must contain.
 //! `append_one` takes a topic, a queue id and a body length.
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::{Disk, OpenMode};
-use mqcontainer::protocol::ids::QueueId;
-use mqcontainer::store::{CommitOffsetSource, Options};
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_env::{Disk, OpenMode};
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_store::{CommitOffsetSource, Options};
 
 use crate::disk::Crash;
 use crate::store::world::{LOG_FILE_BYTES, World, options, path};

@@ -3,10 +3,10 @@
 
 use std::ops::Range;
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::{Disk, OpenMode};
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
-use mqcontainer::store::ReadMode;
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_env::{Disk, OpenMode};
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId};
+use mqcontainer_store::ReadMode;
 
 use crate::disk::Crash;
 use crate::store::corruption::{delete_all_derived_files, log_file, missing_messages};

@@ -9,12 +9,12 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::{Disk, SystemDisk};
-use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
-use mqcontainer::protocol::topic_name;
-use mqcontainer::store::{Event, Options, Progress, QuarantineKind, ReadMode, Store};
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_env::{Disk, SystemDisk};
+use mqcontainer_protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
+use mqcontainer_protocol::topic_name;
+use mqcontainer_store::{Event, Options, Progress, QuarantineKind, ReadMode, Store};
 
 use crate::disk::{Crash, SimDisk};
 use crate::store::replication::{catch_up, follower};

@@ -1,9 +1,9 @@
 //! Tests of commit log blocks that the disk cannot read. The tests play the broker, which carries the copies.
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::Disk;
-use mqcontainer::protocol::ids::PhysicalOffset;
-use mqcontainer::store::{DamageKind, Error, Event};
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_env::Disk;
+use mqcontainer_protocol::ids::PhysicalOffset;
+use mqcontainer_store::{DamageKind, Error, Event};
 
 use crate::disk::Crash;
 use crate::store::corruption::log_file;

@@ -3,10 +3,10 @@
 //! A `World` is one store on a simulated disk. `dispatch` adds appended messages to the consume queues and the index in
 //! memory, and `run_until_idle` also runs the disk writes that are due.
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::protocol::headers::offset::Boundary;
-use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::store::{GetStatus, KeyQuery, ReadMode, ReadRequest, ReadResult};
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_protocol::headers::offset::Boundary;
+use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_store::{GetStatus, KeyQuery, ReadMode, ReadRequest, ReadResult};
 
 use crate::store::world::{World, message};
 
@@ -163,9 +163,9 @@ fn half_messages_get_no_queue_offset() {
     half.sys_flag = 4;
     let appended = world.store().append(
         &[
-            mqcontainer::store::Append { messages: vec![message("t", 0, b"1", "")].into() },
-            mqcontainer::store::Append { messages: vec![half].into() },
-            mqcontainer::store::Append { messages: vec![message("t", 0, b"2", "")].into() },
+            mqcontainer_store::Append { messages: vec![message("t", 0, b"1", "")].into() },
+            mqcontainer_store::Append { messages: vec![half].into() },
+            mqcontainer_store::Append { messages: vec![message("t", 0, b"2", "")].into() },
         ],
         Millis(1),
     );

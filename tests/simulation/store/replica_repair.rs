@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::{Disk as _, OpenMode};
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::store::{AppendError, CommitOffsetSource, DamageStatus, Event, ReadError, ReadMode, ReadRequest};
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_env::{Disk as _, OpenMode};
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_store::{AppendError, CommitOffsetSource, DamageStatus, Event, ReadError, ReadMode, ReadRequest};
 
 use crate::disk::Crash;
 use crate::runner;

@@ -5,11 +5,11 @@
 //! is a blocking disk operation of the store.
 
 use bytes::Bytes;
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::{Disk, OpenMode};
-use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueId};
-use mqcontainer::protocol::topic_name::TOPIC_TOMBSTONES;
-use mqcontainer::store::{AppendError, Event, ReadMode};
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_env::{Disk, OpenMode};
+use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId};
+use mqcontainer_protocol::topic_name::TOPIC_TOMBSTONES;
+use mqcontainer_store::{AppendError, Event, ReadMode};
 
 use crate::disk::Crash;
 use crate::store::world::{LOG_FILE_BYTES, World, message, path};

@@ -5,10 +5,10 @@
 //! `check` compares the two. `append_one` takes a topic, a queue id and a body length. A job is a blocking disk
 //! operation of the store.
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::protocol::headers::offset::Boundary;
-use mqcontainer::protocol::ids::{Millis, QueueId};
-use mqcontainer::store::{Event, ReadMode};
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_protocol::headers::offset::Boundary;
+use mqcontainer_protocol::ids::{Millis, QueueId};
+use mqcontainer_store::{Event, ReadMode};
 
 use crate::disk::Crash;
 use crate::store::world::{World, path};

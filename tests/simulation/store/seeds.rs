@@ -3,7 +3,7 @@
 //! A `World` is one store on a simulated disk, with a model that lists the messages that the store must contain;
 //! `check` compares the two.
 
-use mqcontainer::config::FlushDiskType;
+use mqcontainer_config::FlushDiskType;
 
 use crate::disk::{Crash, uses_zero_window};
 use crate::light_queues::{self, Restarts};

@@ -4,8 +4,8 @@
 //! A `World` is one store on a simulated disk, with a model that lists the messages that the store must contain; its
 //! `check` compares the two. A job is a blocking disk operation of the store.
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::Disk;
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_env::Disk;
 
 use crate::disk::Crash;
 use crate::store::world::{World, path};

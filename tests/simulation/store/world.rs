@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mqcontainer::config::{DelayLevels, Flush, FlushDiskType, KeyIndex, Retention, StoreOptions, Transfer};
-use mqcontainer::env::{Disk, OpenMode};
-use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
-use mqcontainer::store::{
+use mqcontainer_config::{DelayLevels, Flush, FlushDiskType, KeyIndex, Retention, StoreOptions, Transfer};
+use mqcontainer_env::{Disk, OpenMode};
+use mqcontainer_protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
+use mqcontainer_store::{
     Append, AppendError, Appended, Arrival, Error, Event, GetStatus, Job, KeyQuery, NewMessage, Options, Progress,
     ReadMode, ReadRequest, Store, View,
 };
@@ -218,7 +218,7 @@ impl World {
                 let is_same_queue = |m: &&StoredMessage| m.queue == queue.1 && m.topic == queue.0;
                 let offset = self.model.iter().rev().find(is_same_queue).map_or(0, |newest| newest.queue_offset + 1);
                 let properties = std::str::from_utf8(&message.properties).unwrap();
-                let key = mqcontainer::protocol::properties::get(properties, "KEYS").unwrap_or_default().to_owned();
+                let key = mqcontainer_protocol::properties::get(properties, "KEYS").unwrap_or_default().to_owned();
                 let size = self.size_at(*physical);
                 self.model.push(StoredMessage {
                     topic: queue.0,

@@ -1,9 +1,9 @@
 //! The zeros that a store writes ahead of its commit log: when it writes them, and that they never cost a message.
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::Disk;
-use mqcontainer::protocol::ids::PhysicalOffset;
-use mqcontainer::store::{AppendError, Event};
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_env::Disk;
+use mqcontainer_protocol::ids::PhysicalOffset;
+use mqcontainer_store::{AppendError, Event};
 
 use crate::disk::Crash;
 use crate::store::replication::{catch_up, check_replica};

@@ -4,11 +4,11 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use mqcontainer::protocol::body::controller::BrokerReplicasInfo;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::controller::ControllerMetadata;
-use mqcontainer::protocol::json;
+use mqcontainer_protocol::body::controller::BrokerReplicasInfo;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::controller::ControllerMetadata;
+use mqcontainer_protocol::json;
 use tempfile::TempDir;
 
 use crate::cluster::dledger::clients::{LeaderWatcher, scaled_for_java};

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::remoting::CallError;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_remoting::CallError;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

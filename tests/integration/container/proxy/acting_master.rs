@@ -1,7 +1,7 @@
 //! Consumers whose broker name has only a slave that acts as master.
 
-use mqcontainer::proxy::api::Code;
-use mqcontainer::proxy::api::health::{HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus};
+use mqcontainer_proxy::api::Code;
+use mqcontainer_proxy::api::health::{HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus};
 
 use super::client::*;
 use super::*;

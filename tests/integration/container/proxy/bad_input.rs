@@ -1,6 +1,6 @@
 //! Status codes of the Proxy for each kind of invalid request.
 
-use mqcontainer::proxy::api::*;
+use mqcontainer_proxy::api::*;
 
 use super::client::*;
 use super::*;
@@ -207,8 +207,7 @@ async fn a_malformed_request_fails_only_its_own_call() {
 async fn unknown_fields_are_ignored() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let client = cluster.client("c").await;
-    let mut frame =
-        mqcontainer::proxy::grpc::frames::encode_frame(&SendMessageRequest { messages: vec![message("m")] });
+    let mut frame = mqcontainer_proxy::grpc::frames::encode_frame(&SendMessageRequest { messages: vec![message("m")] });
     // Append the unknown field 15 with the value 1, and adjust the frame's length.
     frame.extend([15 << 3, 1]);
     frame[4] += 2;

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::{GzEncoder, ZlibEncoder};
-use mqcontainer::proxy::api::*;
+use mqcontainer_proxy::api::*;
 use prost::Message as _;
 
 use super::client::*;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use mqcontainer::env::Env;
-use mqcontainer::proxy::api::*;
+use mqcontainer_env::Env;
+use mqcontainer_proxy::api::*;
 
 use super::client::*;
 use super::*;
@@ -15,7 +15,7 @@ async fn a_message_arrives_unchanged_through_an_in_process_broker() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     // The Proxy reaches this broker without a socket, so the bytes that the broker reads from sockets must not
     // increase.
-    let series = [mqcontainer::observe::catalogue::PORT_BYTES_IN.name, "\"b0\""];
+    let series = [mqcontainer_observe::catalogue::PORT_BYTES_IN.name, "\"b0\""];
     let broker_socket_bytes = || cluster.metric(&series);
     let (client, before) = (cluster.client("c").await, broker_socket_bytes().await);
     let mut sent = message_with("a", |system| {

@@ -2,7 +2,7 @@
 //!
 //! In the expected texts, a leading `!` abbreviates the name of Java's exception class (`PROXY_EXCEPTION_PREFIX`).
 
-use mqcontainer::proxy::api::*;
+use mqcontainer_proxy::api::*;
 
 use super::client::*;
 use super::*;

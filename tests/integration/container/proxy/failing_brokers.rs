@@ -2,9 +2,9 @@
 
 use std::net::TcpListener;
 
-use mqcontainer::protocol::codes::response;
-use mqcontainer::protocol::headers::namesrv::RegisterBrokerRequest;
-use mqcontainer::proxy::api::{Code, SendMessageRequest};
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::headers::namesrv::RegisterBrokerRequest;
+use mqcontainer_proxy::api::{Code, SendMessageRequest};
 use serde_json::json;
 
 use super::client::*;

@@ -1,6 +1,6 @@
 //! Resource limits of the Proxy, which keep one client from starving the others.
 
-use mqcontainer::proxy::api::*;
+use mqcontainer_proxy::api::*;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::client::*;
@@ -120,7 +120,7 @@ async fn unfinished_requests_use_only_their_connections_share_of_memory() {
     let cluster = Cluster::with_topic("NORMAL", "limits.request_bytes = \"1MiB\"").await;
     let (stuck, request) = (cluster.client("stuck").await, SendMessageRequest { messages: vec![large_message("m")] });
     let mut unfinished = stuck.open("SendMessage").await;
-    unfinished.write(mqcontainer::proxy::grpc::frames::encode_frame(&request)[..200_000].to_vec(), false);
+    unfinished.write(mqcontainer_proxy::grpc::frames::encode_frame(&request)[..200_000].to_vec(), false);
     cluster.until_metric(HELD_BYTES_METRIC, 200_000.0).await;
     assert_eq!(stuck.start("SendMessage", &request).await.status().await, RESOURCE_EXHAUSTED);
     stuck.send(message("small")).await;

@@ -1,6 +1,6 @@
 //! Lite topics through a Proxy in the broker's process and through a remote Proxy.
 
-use mqcontainer::proxy::api::*;
+use mqcontainer_proxy::api::*;
 
 use super::client::*;
 use super::*;

@@ -18,8 +18,8 @@ mod standard_services;
 mod trace_command;
 mod trace_records;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 use serde_json::Value;
 
 pub use crate::support::grpc::{self as client, GROUP, TOPIC};

@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use mqcontainer::protocol::codes::language;
-use mqcontainer::proxy::grpc::authority::HeaderRewriter;
-use mqcontainer::proxy::grpc::frames::{self, FrameDecoder};
-use mqcontainer::proxy::grpc::metadata::{CallMetadata, PendingMetadata};
-use mqcontainer::proxy::{Receipt, TransactionId};
+use mqcontainer_protocol::codes::language;
+use mqcontainer_proxy::grpc::authority::HeaderRewriter;
+use mqcontainer_proxy::grpc::frames::{self, FrameDecoder};
+use mqcontainer_proxy::grpc::metadata::{CallMetadata, PendingMetadata};
+use mqcontainer_proxy::{Receipt, TransactionId};
 use proptest::collection::vec;
 use proptest::prelude::*;
 

@@ -3,7 +3,7 @@
 //! The Proxy hashes a message group or lite topic (the key) over a list of queues, the topic's layout. It stores the
 //! layout at the NameServer, so that every Proxy also knows the queues of offline masters.
 
-use mqcontainer::proxy::api::*;
+use mqcontainer_proxy::api::*;
 
 use super::client::*;
 use super::*;

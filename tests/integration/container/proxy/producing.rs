@@ -1,7 +1,7 @@
 //! Sending each type of message through the Proxy.
 
-use mqcontainer::protocol::codes::response::INVALID_PARAMETER;
-use mqcontainer::proxy::api::*;
+use mqcontainer_protocol::codes::response::INVALID_PARAMETER;
+use mqcontainer_proxy::api::*;
 
 use super::client::*;
 use super::*;

@@ -1,6 +1,6 @@
 //! Behaviour when Proxies, brokers or clients stop or restart.
 
-use mqcontainer::proxy::api::*;
+use mqcontainer_proxy::api::*;
 
 use super::client::*;
 use super::*;

@@ -1,6 +1,6 @@
 //! Routes, assignments and settings, which a client fetches when it starts.
 
-use mqcontainer::proxy::api::*;
+use mqcontainer_proxy::api::*;
 
 use super::client::*;
 use super::*;

@@ -1,6 +1,6 @@
 //! Standard features of a gRPC server: health checks, reflection and metrics.
 
-use mqcontainer::proxy::api::*;
+use mqcontainer_proxy::api::*;
 
 use super::client::*;
 use super::*;
@@ -25,7 +25,7 @@ async fn the_health_service_reports_serving_only_while_a_broker_serves() {
 
 #[apply(simulated_test!)]
 async fn reflection_has_every_service_with_its_imports() {
-    use mqcontainer::proxy::grpc::frames::{encode_frame, length_delimited_fields};
+    use mqcontainer_proxy::grpc::frames::{encode_frame, length_delimited_fields};
     use reflection::{
         server_reflection_request::MessageRequest as ReflectionRequest,
         server_reflection_response::MessageResponse as ReflectionResponse, *,

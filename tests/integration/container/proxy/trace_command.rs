@@ -1,6 +1,6 @@
 //! `mqcontainer trace` for the messages of gRPC clients: POP, lite topics, recalls and transactions.
 
-use mqcontainer::proxy::api::*;
+use mqcontainer_proxy::api::*;
 use serde_json::json;
 
 use super::client::*;

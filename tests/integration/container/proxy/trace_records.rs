@@ -1,7 +1,7 @@
 //! The trace records that the Proxy writes for its clients.
 
-use mqcontainer::protocol::topic_name::TRACE;
-use mqcontainer::proxy::api::*;
+use mqcontainer_protocol::topic_name::TRACE;
+use mqcontainer_proxy::api::*;
 
 use super::client::*;
 use super::trace_command::{end, half_message, trace_when};

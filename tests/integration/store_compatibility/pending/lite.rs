@@ -2,13 +2,13 @@
 //! the group has not consumed at all.
 
 use bytes::Bytes;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::lite::{PopLiteRequest, PopLiteResponse};
-use mqcontainer::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest};
-use mqcontainer::protocol::ids::{QueueId, QueueOffset};
-use mqcontainer::protocol::pop::Handle;
-use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::lite::{PopLiteRequest, PopLiteResponse};
+use mqcontainer_protocol::headers::pop::{AckRequest, ChangeInvisibleRequest};
+use mqcontainer_protocol::ids::{QueueId, QueueOffset};
+use mqcontainer_protocol::pop::Handle;
+use mqcontainer_protocol::record::{BodyCrc, records};
 use serde_json::json;
 
 use super::{DAY_MILLIS, create_group};

@@ -12,9 +12,9 @@ mod transactions;
 use std::path::Path;
 
 use bytes::Bytes;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueOffset;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -2,13 +2,13 @@
 //!
 //! `write` creates these messages in a fixture store. The checks run after a later release has opened that store.
 
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, PopRequest, PopResponse, init_mode};
-use mqcontainer::protocol::ids::QueueId;
-use mqcontainer::protocol::pop::{Handle, Receipts};
-use mqcontainer::protocol::properties::key;
-use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, PopRequest, PopResponse, init_mode};
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_protocol::pop::{Handle, Receipts};
+use mqcontainer_protocol::properties::key;
+use mqcontainer_protocol::record::{BodyCrc, records};
 use serde_json::json;
 use tokio::time::Instant;
 

@@ -2,9 +2,9 @@
 //!
 //! `write` creates these messages in a fixture store. The checks run after a later release has opened that store.
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::send::{RecallRequest, SendResponse};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::send::{RecallRequest, SendResponse};
 
 use super::{DAY_MILLIS, HandlesUsed, wait_for_bodies};
 use crate::support::{TestClient, TestResult, create_topic_command, send_command};

@@ -5,15 +5,15 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use mqcontainer::env::Tasks;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::send::SendResponse;
-use mqcontainer::protocol::headers::transaction::{CheckTransactionState, EndTransaction};
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueOffset};
-use mqcontainer::protocol::message_id;
-use mqcontainer::protocol::sys_flag::{TRANSACTION_COMMIT, TRANSACTION_ROLLBACK};
-use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, Transport};
+use mqcontainer_env::Tasks;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::send::SendResponse;
+use mqcontainer_protocol::headers::transaction::{CheckTransactionState, EndTransaction};
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueOffset};
+use mqcontainer_protocol::message_id;
+use mqcontainer_protocol::sys_flag::{TRANSACTION_COMMIT, TRANSACTION_ROLLBACK};
+use mqcontainer_remoting::{Client, Connection, Limits, Request, Service, Transport};
 use serde::{Deserialize, Serialize};
 
 use super::{HandlesUsed, wait_for_bodies};

@@ -6,8 +6,8 @@ mod safety;
 
 use std::path::PathBuf;
 
-use mqcontainer::protocol::codes::{own, request, response};
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::codes::{own, request, response};
+use mqcontainer_protocol::command::Command;
 use serde_json::{Value, json};
 
 use super::{FAILED, column};

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use mqcontainer::admin::AdminClient;
-use mqcontainer::protocol::codes::{own, request};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::container::GetReloadRequest;
+use mqcontainer_protocol::codes::{own, request};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::container::GetReloadRequest;
 use serde_json::{Value, json};
 
 use super::safety::start_request;

@@ -2,10 +2,10 @@
 
 use std::net::TcpListener;
 
-use mqcontainer::container::State;
-use mqcontainer::protocol::codes::{own, request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::container::StartReloadRequest;
+use mqcontainer::State;
+use mqcontainer_protocol::codes::{own, request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::container::StartReloadRequest;
 use serde_json::{Value, json};
 
 use super::{FAILED, Probe, Site, address, plan_request};

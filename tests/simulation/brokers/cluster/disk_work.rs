@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use mqcontainer::broker::basics::scan::Scan;
-use mqcontainer::broker::engine::machine::Input;
-use mqcontainer::broker::messages::event::Event as BrokerEvent;
-use mqcontainer::env::Disk;
-use mqcontainer::store::Job;
+use mqcontainer_broker::basics::scan::Scan;
+use mqcontainer_broker::engine::machine::Input;
+use mqcontainer_broker::messages::event::Event as BrokerEvent;
+use mqcontainer_env::Disk;
+use mqcontainer_store::Job;
 
 use super::{Cluster, Event, Kind, Mode, Step};
 use crate::brokers::turn_effects::FileWrite;

@@ -5,10 +5,10 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::founding::FoundingFields;
-use mqcontainer::quorum::founding::{Founder, QUERY_TIMEOUT, Report, Response, Survey, pause_after};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::founding::FoundingFields;
+use mqcontainer_quorum::founding::{Founder, QUERY_TIMEOUT, Report, Response, Survey, pause_after};
 
 use super::{Bug, Cluster, Mode};
 

@@ -5,18 +5,18 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mqcontainer::broker::CatchUpStatus;
-use mqcontainer::broker::engine::core::Client;
-use mqcontainer::broker::engine::machine::{Input, Inputs, Machine};
-use mqcontainer::broker::messages::action::RequestId;
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::config::{Broker, Config, HostEnv};
-use mqcontainer::env::Disk;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::{Millis, Now};
-use mqcontainer::remoting::ConnectionId;
-use mqcontainer::replication::sender::LogState;
-use mqcontainer::store::{ArchiveAccess, Progress, Store, View};
+use mqcontainer_broker::CatchUpStatus;
+use mqcontainer_broker::engine::core::Client;
+use mqcontainer_broker::engine::machine::{Input, Inputs, Machine};
+use mqcontainer_broker::messages::action::RequestId;
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_config::{Broker, Config, HostEnv};
+use mqcontainer_env::Disk;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::{Millis, Now};
+use mqcontainer_remoting::ConnectionId;
+use mqcontainer_replication::sender::LogState;
+use mqcontainer_store::{ArchiveAccess, Progress, Store, View};
 
 use super::replication::Links;
 use super::{Bug, Cluster, Mode, Outcome, Process, START_MILLIS};
@@ -78,7 +78,7 @@ impl<M: Mode> RunningBroker<M> {
         archive: Option<ArchiveAccess>,
     ) -> Result<RunningBroker<M>, String> {
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-        let opened = mqcontainer::broker::open_with_archive(config, &disk, now, seed, &Progress::default(), archive);
+        let opened = mqcontainer_broker::open_with_archive(config, &disk, now, seed, &Progress::default(), archive);
         let (store, core) = opened.map_err(|error| error.to_string())?;
         let mut machine = Machine::new(store, core);
         Ok(RunningBroker {

@@ -28,8 +28,8 @@ mod script;
 
 use std::collections::BTreeMap;
 
-use mqcontainer::broker::engine::machine::Input;
-use mqcontainer::protocol::command::Command;
+use mqcontainer_broker::engine::machine::Input;
+use mqcontainer_protocol::command::Command;
 
 use super::archive::GroupArchive;
 use super::bugs::Bug;

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::command::Command;
 
 use super::{Callback, Cluster, Kind, Mode, ProcessRef, Reply};
 

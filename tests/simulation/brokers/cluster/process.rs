@@ -1,6 +1,6 @@
 //! The life of a process, and its clocks.
 
-use mqcontainer::protocol::ids::{Millis, Moment, Now};
+use mqcontainer_protocol::ids::{Millis, Moment, Now};
 
 use super::{Cluster, Event, Mode};
 use crate::disk::Crash;

@@ -4,21 +4,21 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mqcontainer::broker::engine::machine::Input;
-use mqcontainer::broker::link_options;
-use mqcontainer::config::Broker;
-use mqcontainer::protocol::generation::Generation;
-use mqcontainer::protocol::ha::{Dialect, Hello, Report, SAMPLE_MARKER, TransferHeader, Welcome};
-use mqcontainer::protocol::ids::{BrokerId, Moment, PhysicalOffset};
-use mqcontainer::protocol::raft::Term;
-use mqcontainer::replication::LinkEvent;
-use mqcontainer::replication::epochs::Epochs;
-use mqcontainer::replication::follower::{self, Follower};
-use mqcontainer::replication::history::sample_frame;
-use mqcontainer::replication::link::Frame;
-use mqcontainer::replication::progress::{FollowerIdentity, Session, SessionId};
-use mqcontainer::replication::sender::{self, LinkCloseReason, LinkOptions, LogState, Reported, Sender};
-use mqcontainer::store::ReadMode;
+use mqcontainer_broker::engine::machine::Input;
+use mqcontainer_broker::link_options;
+use mqcontainer_config::Broker;
+use mqcontainer_protocol::generation::Generation;
+use mqcontainer_protocol::ha::{Dialect, Hello, Report, SAMPLE_MARKER, TransferHeader, Welcome};
+use mqcontainer_protocol::ids::{BrokerId, Moment, PhysicalOffset};
+use mqcontainer_protocol::raft::Term;
+use mqcontainer_replication::LinkEvent;
+use mqcontainer_replication::epochs::Epochs;
+use mqcontainer_replication::follower::{self, Follower};
+use mqcontainer_replication::history::sample_frame;
+use mqcontainer_replication::link::Frame;
+use mqcontainer_replication::progress::{FollowerIdentity, Session, SessionId};
+use mqcontainer_replication::sender::{self, LinkCloseReason, LinkOptions, LogState, Reported, Sender};
+use mqcontainer_store::ReadMode;
 
 use super::network::Channel;
 use super::{Bug, Cluster, Kind, Mode, ProcessRef, RunningBroker};

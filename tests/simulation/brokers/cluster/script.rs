@@ -3,11 +3,11 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use mqcontainer::broker::engine::machine::Machine;
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::config::StoreOptions;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::store::View;
+use mqcontainer_broker::engine::machine::Machine;
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_config::StoreOptions;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_store::View;
 
 use super::{Bug, Cluster, Kind, Mode};
 use crate::brokers::damage::Reference;

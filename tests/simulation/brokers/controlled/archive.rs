@@ -1,8 +1,8 @@
 //! The archive under Controller failovers, which may truncate files that a former master has uploaded. After the
 //! faults, all closed files expire, and every broker must still serve what its log had.
 
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
-use mqcontainer::store::View;
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId};
+use mqcontainer_store::View;
 
 use super::World;
 use super::faults::Scenario;

@@ -1,6 +1,6 @@
 //! Backups of a broker's store, and the faults that restore one or start a second broker from one.
 
-use mqcontainer::protocol::ids::BrokerId;
+use mqcontainer_protocol::ids::BrokerId;
 use serde_json::Value;
 
 use super::World;

@@ -1,11 +1,11 @@
 //! A broker in Controller mode: its configuration, and what its slave task and the checks remember about it.
 
-use mqcontainer::broker::features::ha::controller_mode::Replica;
-use mqcontainer::config::Broker;
-use mqcontainer::protocol::codes::own;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::slave::{WatchTablesRequest, WatchTablesResponse};
-use mqcontainer::protocol::ids::PhysicalOffset;
+use mqcontainer_broker::features::ha::controller_mode::Replica;
+use mqcontainer_config::Broker;
+use mqcontainer_protocol::codes::own;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::slave::{WatchTablesRequest, WatchTablesResponse};
+use mqcontainer_protocol::ids::PhysicalOffset;
 
 use super::backups::Backup;
 use super::{RunningBroker, Scenario, World, controllers};

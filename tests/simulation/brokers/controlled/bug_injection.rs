@@ -1,10 +1,10 @@
 //! Injects the bugs of Controller mode that alter the requests of a broker.
 
-use mqcontainer::protocol::body::controller::SyncStateSet;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::lease::{ReplicaExchangeFields, ReplicaReport};
-use mqcontainer::protocol::json;
+use mqcontainer_protocol::body::controller::SyncStateSet;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::lease::{ReplicaExchangeFields, ReplicaReport};
+use mqcontainer_protocol::json;
 
 use super::{Bug, World};
 

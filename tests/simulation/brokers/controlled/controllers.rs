@@ -1,8 +1,8 @@
 //! A simulated Controller, which runs the product's state machine. The Controllers are the cluster's servers.
 
-use mqcontainer::config;
-use mqcontainer::controller::{Input, Machine, Output, ProbeId};
-use mqcontainer::protocol::command::Command;
+use mqcontainer_config as config;
+use mqcontainer_controller::{Input, Machine, Output, ProbeId};
+use mqcontainer_protocol::command::Command;
 
 use super::{Bug, Controlled, Scenario, World};
 use crate::brokers::cluster::{self, ProcessRef, parse_config};

@@ -1,6 +1,6 @@
 //! Runs the first group with damage to one replica's log (`brokers/damage/`).
 
-use mqcontainer::protocol::ids::PhysicalOffset;
+use mqcontainer_protocol::ids::PhysicalOffset;
 
 use super::{FAULTS_FROM, FAULTS_UNTIL, Scenario, World};
 use crate::brokers::damage::{DamagedGroup, Reference, Roles, run_seeds};

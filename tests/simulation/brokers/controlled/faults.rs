@@ -1,9 +1,9 @@
 //! Scenario parameters derived from a seed, and fault injection, for the Controller-mode simulation.
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::controller::ElectMasterRequest;
-use mqcontainer::protocol::ids::BrokerId;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::controller::ElectMasterRequest;
+use mqcontainer_protocol::ids::BrokerId;
 
 use super::{Bug, FAULTS_FROM, FAULTS_UNTIL, World};
 use crate::brokers::cluster::{Conditions, Latency};

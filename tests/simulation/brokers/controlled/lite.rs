@@ -7,14 +7,14 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use mqcontainer::broker::FetchedTable;
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::broker::tables::offsets::{ConsumerOffsets, TopicGroup};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::{Millis, QueueOffset};
-use mqcontainer::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
-use mqcontainer::store::{LITE_DELETIONS_QUEUE, LMQ_QUEUE_ID};
+use mqcontainer_broker::FetchedTable;
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_broker::tables::offsets::{ConsumerOffsets, TopicGroup};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::{Millis, QueueOffset};
+use mqcontainer_protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
+use mqcontainer_store::{LITE_DELETIONS_QUEUE, LMQ_QUEUE_ID};
 
 use super::{RECOVERY_DEADLINE, World};
 use crate::brokers::lite::clients::{Clients, LiteBug};

@@ -25,11 +25,11 @@ mod traffic;
 
 use std::sync::Arc;
 
-use mqcontainer::broker::engine::machine::Input;
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::replication::LinkEvent;
+use mqcontainer_broker::engine::machine::Input;
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_replication::LinkEvent;
 
 use crate::brokers::bugs::Bug;
 use crate::brokers::cluster::{self, Cluster, Mode, Process, ProcessRef, Reply};

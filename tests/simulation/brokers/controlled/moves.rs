@@ -1,11 +1,11 @@
 //! Planned moves of a master in Controller mode, under the clients of `brokers/moves.rs`. The slaves fetch tables only
 //! during a handover, so that no earlier fetch can hide a gap.
 
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::protocol::codes::request::{
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_protocol::codes::request::{
     GET_ALL_CONSUMER_OFFSET, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_ALL_TOPIC_CONFIG,
 };
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::command::Command;
 
 use super::pop_admin::parse_table;
 use super::{Controlled, Scenario, World};

@@ -1,7 +1,7 @@
 //! Runs the first group with the fault "a member returns with older tables" (`brokers/older_tables/`). Unlike in the
 //! other runs of this world, its slaves copy the tables that they confirm.
 
-use mqcontainer::broker::{ReplicaRole, ReplicaStatus};
+use mqcontainer_broker::{ReplicaRole, ReplicaStatus};
 
 use super::{FAULTS_FROM, RECOVERY_DEADLINE, Scenario, World};
 use crate::brokers::older_tables::{OlderTables, ReplicaGroup, STEP_MILLIS, run_seeds};

@@ -16,15 +16,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use mqcontainer::broker::{ReplicaRole, ReplicaStatus};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::send::{SendRequest, SendResponse};
-use mqcontainer::protocol::ids::{BrokerId, PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::message_id;
-use mqcontainer::protocol::raft::Term;
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
-use mqcontainer::store::{ReadMode, View};
+use mqcontainer_broker::{ReplicaRole, ReplicaStatus};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::send::{SendRequest, SendResponse};
+use mqcontainer_protocol::ids::{BrokerId, PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::message_id;
+use mqcontainer_protocol::raft::Term;
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
+use mqcontainer_store::{ReadMode, View};
 
 use super::{Member, RunningBroker, World};
 use crate::brokers::cluster::ProcessRef;

@@ -8,12 +8,12 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use mqcontainer::broker::FetchedTable;
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::broker::tables::offsets::ConsumerOffsets;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::json;
+use mqcontainer_broker::FetchedTable;
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_broker::tables::offsets::ConsumerOffsets;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::json;
 
 use super::{RECOVERY_DEADLINE, World};
 use crate::brokers::pops::admin::{AdminClient, run_seeds};

@@ -4,14 +4,14 @@
 //!
 //! `SIM_SEED=1` prints the trace.
 
-use mqcontainer::broker::messages::action::MetadataFile;
-use mqcontainer::broker::tables::offsets::ConsumerOffsets;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::controller::CleanBrokerDataRequest;
-use mqcontainer::protocol::ids::QueueId;
-use mqcontainer::protocol::raft::Term;
-use mqcontainer::raft::HardState;
+use mqcontainer_broker::messages::action::MetadataFile;
+use mqcontainer_broker::tables::offsets::ConsumerOffsets;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::controller::CleanBrokerDataRequest;
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_protocol::raft::Term;
+use mqcontainer_raft::HardState;
 
 use super::{Bug, Scenario, World, controllers};
 use crate::brokers::cluster::assert_script_catches;

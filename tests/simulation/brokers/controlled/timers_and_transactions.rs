@@ -7,14 +7,14 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::send::{SendRequest, SendResponse};
-use mqcontainer::protocol::headers::transaction::{CheckTransactionState, EndTransaction};
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
-use mqcontainer::protocol::{message_id, sys_flag};
-use mqcontainer::store::{ReadMode, ScanLimit, View};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::send::{SendRequest, SendResponse};
+use mqcontainer_protocol::headers::transaction::{CheckTransactionState, EndTransaction};
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
+use mqcontainer_protocol::{message_id, sys_flag};
+use mqcontainer_store::{ReadMode, ScanLimit, View};
 
 use super::{RECOVERY_DEADLINE, World};
 use crate::runner;

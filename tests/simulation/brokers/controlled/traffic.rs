@@ -1,6 +1,6 @@
 //! Bounds the traffic of a group with the default heartbeat timeout, and checks that failures are still noticed in time.
 
-use mqcontainer::protocol::codes::{request, response};
+use mqcontainer_protocol::codes::{request, response};
 
 use super::{Scenario, World};
 use crate::brokers::cluster::LONE_CONFIRM_OFFSETS;

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use mqcontainer::env::Disk as _;
-use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::record::BLANK_SIZE;
+use mqcontainer_env::Disk as _;
+use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::record::BLANK_SIZE;
 
 use super::reference::{Place, ReadOutcome, Record, index_of};
 use super::{Coverage, DamagedGroup, Roles, Situation, StoreDir, verification};

@@ -15,7 +15,7 @@ mod verification;
 
 use std::collections::BTreeMap;
 
-use mqcontainer::protocol::ids::PhysicalOffset;
+use mqcontainer_protocol::ids::PhysicalOffset;
 
 use crate::brokers::cluster::StoreDir;
 use crate::brokers::older_tables::ReplicaGroup;

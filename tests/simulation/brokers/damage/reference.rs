@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::record::{BodyCrc, RecordError, RecordView};
-use mqcontainer::store::{ReadMode, ReadRequest, View};
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::record::{BodyCrc, RecordError, RecordView};
+use mqcontainer_store::{ReadMode, ReadRequest, View};
 
 use super::{Roles, StoreDir};
 use crate::brokers::load::TOPIC;

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use mqcontainer::protocol::codes::{own, response};
-use mqcontainer::protocol::command::Command;
+use mqcontainer_protocol::codes::{own, response};
+use mqcontainer_protocol::command::Command;
 use serde::Deserialize;
 
 use super::{DamagedGroup, POLL_MILLIS, WAIT_MILLIS};

@@ -1,9 +1,9 @@
 //! A DLedger group whose topics are archived. Retention deletes commit log files as in the other runs, but no consumer
 //! may miss a message, even after all disks have been replaced.
 
-use mqcontainer::protocol::ids::QueueId;
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
-use mqcontainer::store::View;
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
+use mqcontainer_store::View;
 
 use super::clients::{QUEUES, TOPIC};
 use super::scenario::Fault;

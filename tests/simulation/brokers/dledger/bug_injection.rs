@@ -3,21 +3,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mqcontainer::broker::engine::machine::{Host as _, Input, LogWrite};
-use mqcontainer::broker::features::ha::dledger::Member;
-use mqcontainer::broker::messages::action::{Action, AfterCall, RequestId};
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::protocol::body::queue_ends::QueueEnds;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::Now;
-use mqcontainer::protocol::json;
-use mqcontainer::protocol::raft::Message;
-use mqcontainer::protocol::record::RecordView;
-use mqcontainer::protocol::topic_name::DLEDGER_TABLES;
-use mqcontainer::raft::{self, HardState, Options, Raft};
-use mqcontainer::replication::LinkEvent;
-use mqcontainer::store;
+use mqcontainer_broker::engine::machine::{Host as _, Input, LogWrite};
+use mqcontainer_broker::features::ha::dledger::Member;
+use mqcontainer_broker::messages::action::{Action, AfterCall, RequestId};
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_protocol::body::queue_ends::QueueEnds;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::Now;
+use mqcontainer_protocol::json;
+use mqcontainer_protocol::raft::Message;
+use mqcontainer_protocol::record::RecordView;
+use mqcontainer_protocol::topic_name::DLEDGER_TABLES;
+use mqcontainer_raft::{self as raft, HardState, Options, Raft};
+use mqcontainer_replication::LinkEvent;
+use mqcontainer_store as store;
 
 use super::RunningBroker;
 use super::member::{ELECTION_MILLIS, HEARTBEAT_MILLIS};

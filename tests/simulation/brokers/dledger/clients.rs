@@ -3,17 +3,17 @@
 //!
 //! One queue stays idle for so long that the commit log files with its messages expire before it gets new ones.
 
-use mqcontainer::broker::features::pull::long_poll::Pull;
-use mqcontainer::broker::messages::event::{Event, PullCompleted};
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::pull::{PullRequest, PullResponse};
-use mqcontainer::protocol::headers::send::{SendRequest, SendResponse};
-use mqcontainer::protocol::ids::{QueueId, QueueOffset};
-use mqcontainer::protocol::message_id;
-use mqcontainer::protocol::record::{BodyCrc, RecordError, RecordHeader, RecordView, records};
-use mqcontainer::protocol::sys_flag;
-use mqcontainer::store::{GetStatus, ReadMode, ReadRequest};
+use mqcontainer_broker::features::pull::long_poll::Pull;
+use mqcontainer_broker::messages::event::{Event, PullCompleted};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::pull::{PullRequest, PullResponse};
+use mqcontainer_protocol::headers::send::{SendRequest, SendResponse};
+use mqcontainer_protocol::ids::{QueueId, QueueOffset};
+use mqcontainer_protocol::message_id;
+use mqcontainer_protocol::record::{BodyCrc, RecordError, RecordHeader, RecordView, records};
+use mqcontainer_protocol::sys_flag;
+use mqcontainer_store::{GetStatus, ReadMode, ReadRequest};
 
 use super::metadata::create_topic;
 use super::{RunningBroker, World};
@@ -21,7 +21,7 @@ use crate::brokers::cluster::SEGMENT_BYTES;
 use crate::brokers::invariants::ordered;
 use crate::brokers::invariants::stable_offsets::{self, ObservedMessages};
 use crate::light_queues;
-use mqcontainer::broker::handlers::pull::pull_response;
+use mqcontainer_broker::handlers::pull::pull_response;
 
 pub const TOPIC: &str = "T";
 pub const QUEUES: usize = 3;

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use mqcontainer::broker::engine::machine::Input;
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::protocol::ids::PhysicalOffset;
-use mqcontainer::raft::{self, HardState, HighWaterMark, MemberId};
+use mqcontainer_broker::engine::machine::Input;
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_protocol::ids::PhysicalOffset;
+use mqcontainer_raft::{self as raft, HardState, HighWaterMark, MemberId};
 
 use super::member::save_hard_state;
 use super::{Member, RunningBroker, World};

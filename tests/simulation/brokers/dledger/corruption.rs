@@ -3,11 +3,11 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use mqcontainer::env::Disk as _;
-use mqcontainer::protocol::ids::PhysicalOffset;
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
-use mqcontainer::protocol::topic_name::DLEDGER_TABLES;
-use mqcontainer::store::ReadMode;
+use mqcontainer_env::Disk as _;
+use mqcontainer_protocol::ids::PhysicalOffset;
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
+use mqcontainer_protocol::topic_name::DLEDGER_TABLES;
+use mqcontainer_store::ReadMode;
 
 use super::RunningBroker;
 use super::World;

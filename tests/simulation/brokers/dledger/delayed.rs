@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use mqcontainer::protocol::codes::response;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
-use mqcontainer::protocol::record::{BodyCrc, RecordHeader, RecordView};
-use mqcontainer::protocol::topic_name::SCHEDULE;
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId};
+use mqcontainer_protocol::record::{BodyCrc, RecordHeader, RecordView};
+use mqcontainer_protocol::topic_name::SCHEDULE;
 
 use super::{FAULTS_MILLIS, World};
 use crate::brokers::cluster::SEGMENT_BYTES;

@@ -1,8 +1,8 @@
 //! Operator actions on disks: replacing the disks of a DLedger group's members one after another, each when the
 //! previous member is ready, and starting a member with another member's store directory by mistake.
 
-use mqcontainer::protocol::ids::PhysicalOffset;
-use mqcontainer::raft::HardState;
+use mqcontainer_protocol::ids::PhysicalOffset;
+use mqcontainer_raft::HardState;
 
 use super::RunningBroker;
 use super::World;

@@ -1,7 +1,7 @@
 //! Fault injection for the DLedger simulation.
 
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::raft;
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_raft as raft;
 
 use super::copies::member_id;
 use super::scenario::Fault;

@@ -55,7 +55,7 @@ impl World {
         for running in self.current_members().into_iter().flat_map(|member| &self.members[member].running) {
             let view = running.machine.store.view();
             let queues = view.lite_queues(None).into_iter();
-            let ends = queues.map(|queue| (view.queue_range(&queue, mqcontainer::store::LMQ_QUEUE_ID).max.0, queue));
+            let ends = queues.map(|queue| (view.queue_range(&queue, mqcontainer_store::LMQ_QUEUE_ID).max.0, queue));
             let ends: Vec<_> = ends.filter(|(end, _)| *end > 0).collect();
             let other = first_ends.get_or_insert_with(|| ends.clone());
             if *other != ends {

@@ -1,6 +1,6 @@
 //! Test of a DLedger group member that is offline for longer than the retention period, with no other faults.
 
-use mqcontainer::protocol::ids::QueueId;
+use mqcontainer_protocol::ids::QueueId;
 
 use super::adjusted_world;
 use super::scenario::Scenario;

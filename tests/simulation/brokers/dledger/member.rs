@@ -1,12 +1,12 @@
 //! A member of a DLedger group: its configuration, and what the checks remember about it.
 
-use mqcontainer::config::Broker;
-use mqcontainer::env::Disk as _;
-use mqcontainer::protocol::ids::PhysicalOffset;
-use mqcontainer::protocol::raft::{MembershipId, Term};
-use mqcontainer::raft::HardState;
-use mqcontainer::replication::resync::raft_state_file;
-use mqcontainer::store::QueueRange;
+use mqcontainer_config::Broker;
+use mqcontainer_env::Disk as _;
+use mqcontainer_protocol::ids::PhysicalOffset;
+use mqcontainer_protocol::raft::{MembershipId, Term};
+use mqcontainer_raft::HardState;
+use mqcontainer_replication::resync::raft_state_file;
+use mqcontainer_store::QueueRange;
 
 use super::bug_injection::InjectionState;
 use super::clients::QUEUES;

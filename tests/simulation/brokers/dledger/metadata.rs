@@ -6,18 +6,18 @@
 
 use std::collections::BTreeMap;
 
-use mqcontainer::broker::FetchedTable;
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::broker::tables::metadata::topics::TopicsFile;
-use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
-use mqcontainer::protocol::body::topic::TopicConfig;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::group_admin::{DeleteGroupRequest, GroupLookup, GroupRequest};
-use mqcontainer::protocol::headers::slave::WITH_RECORDS_FIELD;
-use mqcontainer::protocol::headers::topic_admin::{CreateTopicRequest, TopicConfigRequest, TopicRequest};
-use mqcontainer::protocol::ids::QueueId;
-use mqcontainer::protocol::json;
+use mqcontainer_broker::FetchedTable;
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_broker::tables::metadata::topics::TopicsFile;
+use mqcontainer_protocol::body::group::SubscriptionGroupConfig;
+use mqcontainer_protocol::body::topic::TopicConfig;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::group_admin::{DeleteGroupRequest, GroupLookup, GroupRequest};
+use mqcontainer_protocol::headers::slave::WITH_RECORDS_FIELD;
+use mqcontainer_protocol::headers::topic_admin::{CreateTopicRequest, TopicConfigRequest, TopicRequest};
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_protocol::json;
 
 use super::RunningBroker;
 use super::World;

@@ -46,10 +46,10 @@ mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mqcontainer::broker::engine::machine::Input;
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::replication::LinkEvent;
+use mqcontainer_broker::engine::machine::Input;
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_replication::LinkEvent;
 
 use crate::brokers::bugs::Bug;
 use crate::brokers::cluster::{self, Cluster, Mode};

@@ -3,7 +3,7 @@
 //!
 //! These runs replace the workload of `metadata.rs`, whose checks allow no leader to lack a change even for a moment.
 
-use mqcontainer::raft::SuspectedLogLoss;
+use mqcontainer_raft::SuspectedLogLoss;
 
 use super::scenario::Fault;
 use super::{FAULTS_MILLIS, HEAL_MILLIS, World, new_world};

@@ -1,9 +1,9 @@
 //! Simulated operators who add and remove members of a DLedger group and transfer leadership. Like `mqadmin`, they use
 //! `updateBrokerConfig`.
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::raft::MemberId;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::raft::MemberId;
 
 use super::{World, member};
 

@@ -8,10 +8,10 @@
 //!
 //! Each workload, such as `clients.rs` or `delayed.rs`, checks the responses that it gets.
 
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::topic_name;
-use mqcontainer::raft::{self, SuspectedLogLoss};
-use mqcontainer::store::ReadMode;
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::topic_name;
+use mqcontainer_raft::{self as raft, SuspectedLogLoss};
+use mqcontainer_store::ReadMode;
 
 use super::RunningBroker;
 use super::World;

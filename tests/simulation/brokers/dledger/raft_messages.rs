@@ -1,9 +1,9 @@
 //! Raft's transport and disk. Each message is checked against the sender's saved hard state (its term, vote and
 //! membership on disk), and may then be dropped, duplicated or delayed.
 
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::protocol::raft::{Content, Gossip, Message};
-use mqcontainer::raft::{self, HardState};
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_protocol::raft::{Content, Gossip, Message};
+use mqcontainer_raft::{self as raft, HardState};
 
 use super::copies::member_id;
 use super::member::save_hard_state;

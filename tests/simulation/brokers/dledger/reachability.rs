@@ -1,8 +1,8 @@
 //! Reachability in one direction only: a member's address accepts no connections from another member, as with a stale
 //! DNS cache. Raft messages still flow both ways, over the connection that the unreachable member opens.
 
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::raft::{self, MemberId};
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_raft::{self as raft, MemberId};
 
 use super::World;
 use super::copies::member_id;

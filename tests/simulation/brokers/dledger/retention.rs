@@ -1,7 +1,7 @@
 //! Retention as a fault: members of a DLedger group delete commit log files at arbitrary times. A member that is down
 //! meanwhile may miss data that the others no longer have.
 
-use mqcontainer::protocol::ids::PhysicalOffset;
+use mqcontainer_protocol::ids::PhysicalOffset;
 
 use super::World;
 use crate::brokers::cluster::{SEGMENT_BYTES, START_MILLIS};

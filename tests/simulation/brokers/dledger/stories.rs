@@ -1,12 +1,12 @@
 //! Scripted runs of a DLedger group, for the bugs that seeds have found and for the injected bugs that few seeds
 //! expose. A group of three has no load and no random faults. `SIM_SEED=1` prints the trace.
 
-use mqcontainer::broker::messages::action::MetadataFile;
-use mqcontainer::protocol::codes::{own, request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueId;
-use mqcontainer::protocol::record::{BodyCrc, records};
-use mqcontainer::raft::SuspectedLogLoss;
+use mqcontainer_broker::messages::action::MetadataFile;
+use mqcontainer_protocol::codes::{own, request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_protocol::record::{BodyCrc, records};
+use mqcontainer_raft::SuspectedLogLoss;
 
 use super::metadata::metadata_names;
 use super::scenario::Scenario;

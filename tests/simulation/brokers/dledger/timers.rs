@@ -5,15 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mqcontainer::broker::engine::machine::Input;
-use mqcontainer::protocol::body::timer::TimerCheckpoint;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::{Millis, QueueId};
-use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
-use mqcontainer::protocol::topic_name::WHEEL_TIMER;
-use mqcontainer::store::timers::{DeliveryMode, DueTimer, ExternalProgress};
-use mqcontainer::store::{self, Append, NewMessage};
+use mqcontainer_broker::engine::machine::Input;
+use mqcontainer_protocol::body::timer::TimerCheckpoint;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::{Millis, QueueId};
+use mqcontainer_protocol::record::{BodyCrc, RecordView, records};
+use mqcontainer_protocol::topic_name::WHEEL_TIMER;
+use mqcontainer_store::timers::{DeliveryMode, DueTimer, ExternalProgress};
+use mqcontainer_store::{self as store, Append, NewMessage};
 
 use super::scenario::Fault;
 use super::topic_changes::TopicChanges;

@@ -3,11 +3,11 @@
 //! With odd seeds, an operator occasionally deletes the topic or changes its queue count. The next send recreates a
 //! deleted topic.
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueId;
-use mqcontainer::protocol::record::RecordView;
-use mqcontainer::protocol::topic_name::DLEDGER_TABLES;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_protocol::record::RecordView;
+use mqcontainer_protocol::topic_name::DLEDGER_TABLES;
 
 use super::World;
 use super::metadata::create_topic;

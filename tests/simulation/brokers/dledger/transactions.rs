@@ -6,15 +6,15 @@
 //! runs without topic changes, the messages also belong to a lite topic, whose offsets must have no gaps across leader
 //! changes.
 
-use mqcontainer::broker::features::transactions::CHECKPOINT_GROUP;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::send::SendResponse;
-use mqcontainer::protocol::headers::transaction::{CheckTransactionState, EndTransaction};
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::properties::key;
-use mqcontainer::protocol::record::{BodyCrc, RecordError, RecordView};
-use mqcontainer::protocol::{message_id, sys_flag, topic_name};
+use mqcontainer_broker::features::transactions::CHECKPOINT_GROUP;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::send::SendResponse;
+use mqcontainer_protocol::headers::transaction::{CheckTransactionState, EndTransaction};
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::properties::key;
+use mqcontainer_protocol::record::{BodyCrc, RecordError, RecordView};
+use mqcontainer_protocol::{message_id, sys_flag, topic_name};
 
 use super::topic_changes::TopicChanges;
 use super::{World, new_world, run_world};

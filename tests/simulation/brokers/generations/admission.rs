@@ -1,9 +1,9 @@
 //! The start of a member's host, which asks the members that it can reach before it opens its store.
 
-use mqcontainer::env::Disk as _;
-use mqcontainer::protocol::generation::{ReplicaReport, Stage};
-use mqcontainer::quorum::generation::{Applicant, Decision};
-use mqcontainer::replication::generation_file::{GenerationFile, adopt};
+use mqcontainer_env::Disk as _;
+use mqcontainer_protocol::generation::{ReplicaReport, Stage};
+use mqcontainer_quorum::generation::{Applicant, Decision};
+use mqcontainer_replication::generation_file::{GenerationFile, adopt};
 
 use super::{Bug, MEMBERS, World};
 use crate::disk::Crash;

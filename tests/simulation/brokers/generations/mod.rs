@@ -13,15 +13,15 @@ mod oracle;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::config::Broker;
-use mqcontainer::env::Disk as _;
-use mqcontainer::protocol::generation::{Generation, Stage};
-use mqcontainer::protocol::raft::{Content, MemberId};
-use mqcontainer::raft;
-use mqcontainer::replication::generation_file::{GenerationFile, request_resync};
-use mqcontainer::replication::resync::raft_state_file;
-use mqcontainer::store::owner::{self, StoreOwner};
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_config::Broker;
+use mqcontainer_env::Disk as _;
+use mqcontainer_protocol::generation::{Generation, Stage};
+use mqcontainer_protocol::raft::{Content, MemberId};
+use mqcontainer_raft as raft;
+use mqcontainer_replication::generation_file::{GenerationFile, request_resync};
+use mqcontainer_replication::resync::raft_state_file;
+use mqcontainer_store::owner::{self, StoreOwner};
 
 use super::bugs::Bug;
 use super::cluster::{Cluster, Conditions, Coverage, Kind, Mode, address, assert_seeds_catch, broker_config};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use mqcontainer::protocol::generation::Generation;
-use mqcontainer::store::file_names::QUARANTINE;
+use mqcontainer_protocol::generation::Generation;
+use mqcontainer_store::file_names::QUARANTINE;
 
 use super::{LEARNER, MEMBERS, World};
 

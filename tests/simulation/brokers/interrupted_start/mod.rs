@@ -6,12 +6,12 @@ mod stores;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use mqcontainer::broker::tables::offsets::ConsumerOffsets;
-use mqcontainer::broker::{OnlineStatus, StartError};
-use mqcontainer::config::Broker;
-use mqcontainer::env::Disk;
-use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::store::Progress;
+use mqcontainer_broker::tables::offsets::ConsumerOffsets;
+use mqcontainer_broker::{OnlineStatus, StartError};
+use mqcontainer_config::Broker;
+use mqcontainer_env::Disk;
+use mqcontainer_protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_store::Progress;
 
 use self::stores::{GROUP, Loss, Mode, damaged_store, read_text};
 use crate::brokers::timers::broker::{START_MILLIS, TOPIC};
@@ -29,7 +29,7 @@ struct Conclusions {
 fn start(config: &Arc<Broker>, disk: &SimDisk, seed: u64) -> Result<Conclusions, StartError> {
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     let now = Now { wall: Millis(START_MILLIS + 200_000 + seed.cast_signed() * 1_000), steady: Moment(0) };
-    let (store, core) = mqcontainer::broker::open(config, &shared, now, seed, &Progress::default())?;
+    let (store, core) = mqcontainer_broker::open(config, &shared, now, seed, &Progress::default())?;
     let (view, text) = (store.view(), |name| read_text(disk, name).unwrap_or_default());
     let is_master = config.identity.id.0 == 0 && !config.uses_elections();
     let signs = [

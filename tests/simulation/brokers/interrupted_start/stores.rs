@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mqcontainer::config;
-use mqcontainer::env::Disk;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::raft::{MemberId, Membership, Term};
-use mqcontainer::raft::HardState;
-use mqcontainer::store::Checkpoint;
-use mqcontainer::store::owner::{self, StoreOwner};
+use mqcontainer_config as config;
+use mqcontainer_env::Disk;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::raft::{MemberId, Membership, Term};
+use mqcontainer_raft::HardState;
+use mqcontainer_store::Checkpoint;
+use mqcontainer_store::owner::{self, StoreOwner};
 
 use crate::brokers::timers::broker::{self, Broker, TOPIC};
 use crate::disk::{Crash, SimDisk};

@@ -1,8 +1,8 @@
 //! Invariant: the term and vote that a member sends in a vote request, a granted vote, a heartbeat or a heartbeat
 //! response are already on its disk, and the persisted Raft hard state (term, vote and membership) never regresses.
 
-use mqcontainer::protocol::raft::{MemberId, Message};
-use mqcontainer::raft::HardState;
+use mqcontainer_protocol::raft::{MemberId, Message};
+use mqcontainer_raft::HardState;
 
 /// Checks a message that `me` sends to `to`. `disk` is the hard state that `me` would recover after a power failure.
 pub fn check(me: MemberId, to: MemberId, message: &Message, disk: &HardState) -> Result<(), String> {
@@ -30,7 +30,7 @@ pub fn check_monotone(before: &HardState, after: &HardState) -> Result<(), Strin
 
 #[test]
 fn an_unpersisted_vote_or_term_is_detected() {
-    use mqcontainer::raft::Term;
+    use mqcontainer_raft::Term;
     let hard_state = |term: i32, voted_for: Option<u32>| HardState {
         term: Term(term),
         voted_for: voted_for.map(MemberId),

@@ -12,13 +12,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
-use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
-use mqcontainer::protocol::topic_name::LITE_JOURNAL;
-use mqcontainer::protocol::{lite, message_id};
-use mqcontainer::store::{LITE_DELETIONS_QUEUE, LiteDeletion, ReadMode, ScanLimit, View};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueOffset};
+use mqcontainer_protocol::record::{BodyCrc, RecordView, records};
+use mqcontainer_protocol::topic_name::LITE_JOURNAL;
+use mqcontainer_protocol::{lite, message_id};
+use mqcontainer_store::{LITE_DELETIONS_QUEUE, LiteDeletion, ReadMode, ScanLimit, View};
 use serde_json::json;
 
 use crate::brokers::pops::consumers::command;

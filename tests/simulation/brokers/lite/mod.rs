@@ -6,7 +6,7 @@ pub mod clients;
 
 use std::collections::BTreeMap;
 
-use mqcontainer::store::Store;
+use mqcontainer_store::Store;
 
 use crate::brokers::timers::broker::Broker;
 use crate::disk::Crash;

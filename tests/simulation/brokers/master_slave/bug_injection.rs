@@ -1,8 +1,8 @@
 //! Injects the bugs of a master and its slaves, by altering their inputs, effects and files.
 
-use mqcontainer::broker::basics::scan::Scan;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::replication::LinkEvent;
+use mqcontainer_broker::basics::scan::Scan;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_replication::LinkEvent;
 
 use super::*;
 

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
 
 use super::*;
 

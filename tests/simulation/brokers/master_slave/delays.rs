@@ -1,7 +1,7 @@
 //! Tracking of delayed messages: when each is due and when it is delivered. Also simulates the other masters to which
 //! an acting master forwards its due messages (Java: escape).
 
-use mqcontainer::broker::messages::action::AfterEscape;
+use mqcontainer_broker::messages::action::AfterEscape;
 
 use super::*;
 use crate::brokers::invariants::delayed_delivery;

@@ -4,8 +4,8 @@
 //! The leader comes last. It is marked for a resync, which makes it copy the log from a follower before it leads, and
 //! it must then have every acknowledged message.
 
-use mqcontainer::broker::{CatchUpStatus, UpstreamStatus};
-use mqcontainer::store::DamageKind;
+use mqcontainer_broker::{CatchUpStatus, UpstreamStatus};
+use mqcontainer_store::DamageKind;
 
 use super::*;
 use crate::brokers::invariants::ready;

@@ -5,7 +5,7 @@
 //! copies that of another broker. Before a broker discards data, it saves a copy in quarantine, the store's
 //! `set-aside` directory.
 
-use mqcontainer::store::MessageLookup;
+use mqcontainer_store::MessageLookup;
 
 use super::foreign_store::relocate;
 use super::*;

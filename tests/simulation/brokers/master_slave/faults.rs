@@ -1,6 +1,6 @@
 //! The load of a master and its slaves, and the choice of their faults.
 
-use mqcontainer::config::FlushDiskType;
+use mqcontainer_config::FlushDiskType;
 
 use super::*;
 use crate::brokers::load::Message;

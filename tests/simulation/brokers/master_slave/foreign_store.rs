@@ -1,8 +1,8 @@
 //! Foreign store fault: an operator puts another broker's store in the store directory of a group member, and corrects
 //! the mistake later.
 
-use mqcontainer::broker::messages::action::RequestId;
-use mqcontainer::protocol::ids::{Moment, Now};
+use mqcontainer_broker::messages::action::RequestId;
+use mqcontainer_protocol::ids::{Moment, Now};
 
 use super::*;
 use crate::disk::FileSnapshot;

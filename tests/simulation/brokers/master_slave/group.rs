@@ -1,10 +1,10 @@
 //! What a master and its slaves learn from outside their links: the members that a simulated NameServer lists, and the
 //! master's progress, which the slaves poll.
 
-use mqcontainer::broker::{FetchedTable, UpstreamStatus};
-use mqcontainer::protocol::body::stats::HaRuntimeInfo;
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::json;
+use mqcontainer_broker::{FetchedTable, UpstreamStatus};
+use mqcontainer_protocol::body::stats::HaRuntimeInfo;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::json;
 
 use super::*;
 

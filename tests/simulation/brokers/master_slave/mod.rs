@@ -35,13 +35,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mqcontainer::broker::engine::machine::Input;
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::broker::{Members, OnlineStatus};
-use mqcontainer::env::{Disk, OpenMode};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::{BrokerId, Millis, PhysicalOffset};
-use mqcontainer::store::ReadMode;
+use mqcontainer_broker::engine::machine::Input;
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_broker::{Members, OnlineStatus};
+use mqcontainer_env::{Disk, OpenMode};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::{BrokerId, Millis, PhysicalOffset};
+use mqcontainer_store::ReadMode;
 
 use crate::brokers::bugs::Bug;
 use crate::brokers::cluster::{
@@ -134,7 +134,7 @@ impl RunningBroker {
 }
 
 /// Builds the configuration of a broker in the group `name`. The store path does not depend on the group.
-fn config(name: &str, id: usize, config_lines: &str) -> mqcontainer::config::Broker {
+fn config(name: &str, id: usize, config_lines: &str) -> mqcontainer_config::Broker {
     let delays = DELAY_LEVEL_MILLIS.map(|millis| format!("{}s", millis / 1_000)).join(" ");
     let identity = format!("brokerName = \"{name}\"\nbrokerId = {id}\nstorePathRootDir = \"/a-{id}\"");
     broker_config(id, &format!("{identity}\nmessageDelayLevel = \"{delays}\"\n{config_lines}"))

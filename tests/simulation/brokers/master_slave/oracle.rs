@@ -7,9 +7,9 @@
 //!
 //! The files of the faults check what concerns only them, such as the quarantine in `divergence.rs`.
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::protocol::record::RecordHeader;
-use mqcontainer::replication::LinkEvent;
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_protocol::record::RecordHeader;
+use mqcontainer_replication::LinkEvent;
 
 use super::*;
 use crate::brokers::invariants::{converged, epochs, follower_admission, master_completeness, prefix, replicated};

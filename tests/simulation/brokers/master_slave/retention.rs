@@ -53,7 +53,7 @@ impl World {
 }
 
 /// Returns the commit log files that end at or before `end`.
-pub(super) fn log_files(disk: &SimDisk, config: &mqcontainer::config::Broker, end: i64) -> Vec<std::path::PathBuf> {
+pub(super) fn log_files(disk: &SimDisk, config: &mqcontainer_config::Broker, end: i64) -> Vec<std::path::PathBuf> {
     let segment = i64::try_from(config.store.commit_log_file_bytes).unwrap();
     let base = |path: &Path| path.file_name().and_then(|name| name.to_str()?.parse::<i64>().ok());
     let mut paths = disk.paths();

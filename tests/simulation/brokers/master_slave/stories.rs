@@ -1,7 +1,7 @@
 //! Scripted runs of a master and its slaves, for the bugs that seeds have found and for the injected bugs that few
 //! seeds expose. The invariants are checked throughout. `SIM_SEED=1` prints the trace.
 
-use mqcontainer::broker::UpstreamStatus;
+use mqcontainer_broker::UpstreamStatus;
 
 use super::*;
 use crate::brokers::cluster::{Kind, assert_script_catches};

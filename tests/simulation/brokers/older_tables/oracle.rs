@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mqcontainer::broker::tables::metadata::groups::GroupsFile;
-use mqcontainer::broker::tables::metadata::topics::TopicsFile;
-use mqcontainer::protocol::codes::response;
-use mqcontainer::protocol::json;
+use mqcontainer_broker::tables::metadata::groups::GroupsFile;
+use mqcontainer_broker::tables::metadata::topics::TopicsFile;
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::json;
 
 use crate::support::rng::SeededRng;
 

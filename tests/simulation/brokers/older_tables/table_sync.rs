@@ -4,8 +4,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use mqcontainer::broker::features::ha::slave_sync::{FetchedTable, Outcome, SyncPlan, Table};
-use mqcontainer::broker::messages::event::Event;
+use mqcontainer_broker::features::ha::slave_sync::{FetchedTable, Outcome, SyncPlan, Table};
+use mqcontainer_broker::messages::event::Event;
 
 use super::{ReplicaGroup, ResponseSlot};
 

@@ -11,12 +11,12 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use mqcontainer::protocol::codes::{own, request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::pop::PopResponse;
-use mqcontainer::protocol::ids::Millis;
-use mqcontainer::protocol::pop::{Handle, Receipts};
-use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::codes::{own, request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::pop::PopResponse;
+use mqcontainer_protocol::ids::Millis;
+use mqcontainer_protocol::pop::{Handle, Receipts};
+use mqcontainer_protocol::record::{BodyCrc, records};
 
 use super::consumers::command;
 use crate::brokers::timers::broker::Broker;

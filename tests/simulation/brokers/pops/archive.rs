@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mqcontainer::protocol::ids::QueueId;
+use mqcontainer_protocol::ids::QueueId;
 
 use super::consumers::{Consumers, TOPICS};
 use super::{MESSAGES, consume_through_crashes, run_seeds};

@@ -8,13 +8,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::pop::{PopResponse, init_mode};
-use mqcontainer::protocol::ids::Millis;
-use mqcontainer::protocol::pop::{Handle, Receipts};
-use mqcontainer::protocol::record::{BodyCrc, records};
-use mqcontainer::protocol::topic_name::REVIVE_GROUP;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::pop::{PopResponse, init_mode};
+use mqcontainer_protocol::ids::Millis;
+use mqcontainer_protocol::pop::{Handle, Receipts};
+use mqcontainer_protocol::record::{BodyCrc, records};
+use mqcontainer_protocol::topic_name::REVIVE_GROUP;
 
 use crate::brokers::timers::broker::Broker;
 use crate::support::rng::SeededRng;

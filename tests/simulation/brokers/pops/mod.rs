@@ -8,11 +8,11 @@ pub mod consumers;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use mqcontainer::broker::messages::action::RequestId;
-use mqcontainer::broker::tables::offsets::ConsumerOffsets;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::ids::QueueId;
-use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer_broker::messages::action::RequestId;
+use mqcontainer_broker::tables::offsets::ConsumerOffsets;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_protocol::record::{BodyCrc, records};
 
 use crate::brokers::timers::broker::Broker;
 use crate::disk::Crash;

@@ -6,19 +6,19 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use mqcontainer::broker::engine::core::Client;
-use mqcontainer::broker::engine::machine::{Input, Inputs, Machine};
-use mqcontainer::broker::messages::action::RequestId;
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::config;
-use mqcontainer::env::Disk;
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::{Millis, Moment, Now, QueueId, QueueOffset};
-use mqcontainer::protocol::properties;
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
-use mqcontainer::remoting::ConnectionId;
-use mqcontainer::store::{Progress, ReadMode, ScanLimit, View};
+use mqcontainer_broker::engine::core::Client;
+use mqcontainer_broker::engine::machine::{Input, Inputs, Machine};
+use mqcontainer_broker::messages::action::RequestId;
+use mqcontainer_broker::messages::event::Event;
+use mqcontainer_config as config;
+use mqcontainer_env::Disk;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::{Millis, Moment, Now, QueueId, QueueOffset};
+use mqcontainer_protocol::properties;
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
+use mqcontainer_remoting::ConnectionId;
+use mqcontainer_store::{Progress, ReadMode, ScanLimit, View};
 
 use crate::brokers::cluster::parse_config;
 use crate::brokers::turn_effects::TurnEffects;
@@ -62,7 +62,7 @@ pub fn config(config_lines: &str) -> Arc<config::Broker> {
 fn open(config: &Arc<config::Broker>, disk: &SimDisk, now: Now) -> Machine {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     // The argument 1 is the broker's random seed.
-    let (store, core) = mqcontainer::broker::open(config, &disk, now, 1, &Progress::default()).unwrap();
+    let (store, core) = mqcontainer_broker::open(config, &disk, now, 1, &Progress::default()).unwrap();
     Machine::new(store, core)
 }
 

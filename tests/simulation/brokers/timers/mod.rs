@@ -12,10 +12,10 @@ mod topic_changes;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::QueueId;
-use mqcontainer::protocol::topic_name::WHEEL_TIMER;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_protocol::topic_name::WHEEL_TIMER;
 
 use crate::disk::Crash;
 use crate::runner;

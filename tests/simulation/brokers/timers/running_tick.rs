@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::ids::QueueId;
-use mqcontainer::protocol::topic_name::TIMER_PROGRESS;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_protocol::topic_name::TIMER_PROGRESS;
 
 use super::RECALL_CONFIG;
 use super::broker::{Broker, DELETES_UNREAD, START_MILLIS, TOPIC};

@@ -3,7 +3,7 @@
 //! A node is one Controller. `World::new` takes the number of nodes and a seed. Setting a node's `file` to `None` wipes
 //! its disk.
 
-use mqcontainer::protocol::codes::request::CONTROLLER_APPLY_BROKER_ID;
+use mqcontainer_protocol::codes::request::CONTROLLER_APPLY_BROKER_ID;
 
 use super::world::{Node, World};
 

@@ -10,11 +10,11 @@
 //! - `inDoubt` means that it may have lost acknowledged data.
 //! - `unfit` means that its disk is full or stalled.
 
-use mqcontainer::protocol::codes::request::{
+use mqcontainer_protocol::codes::request::{
     CONTROLLER_ALTER_SYNC_STATE_SET, CONTROLLER_ELECT_MASTER, CONTROLLER_GET_REPLICA_INFO, CONTROLLER_REGISTER_BROKER,
     UPDATE_CONTROLLER_CONFIG,
 };
-use mqcontainer::protocol::codes::response::{CONTROLLER_ELECT_MASTER_FAILED, CONTROLLER_MASTER_NOT_AVAILABLE};
+use mqcontainer_protocol::codes::response::{CONTROLLER_ELECT_MASTER_FAILED, CONTROLLER_MASTER_NOT_AVAILABLE};
 
 use super::world::{Replica, TIMEOUT_MILLIS, World, command, numeric_field};
 

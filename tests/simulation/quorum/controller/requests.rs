@@ -4,9 +4,9 @@
 //! A node is one Controller. `World::with_group` takes the number of nodes, a seed, and the extra heartbeat fields of
 //! each broker. Requests are given as a code, header fields in the form `name=value`, and a body.
 
-use mqcontainer::controller::{Machine, OpenError};
-use mqcontainer::protocol::codes::{own, request, response};
-use mqcontainer::protocol::ids::Moment;
+use mqcontainer_controller::{Machine, OpenError};
+use mqcontainer_protocol::codes::{own, request, response};
+use mqcontainer_protocol::ids::Moment;
 
 use super::world::{World, command, numeric_field};
 

@@ -2,8 +2,8 @@
 //! at most one broker (replica) holds a lease, which is the Controller's promise not to elect another master for some
 //! time. A node is one Controller.
 
-use mqcontainer::protocol::codes::request::CONTROLLER_APPLY_BROKER_ID;
-use mqcontainer::raft::MemberId;
+use mqcontainer_protocol::codes::request::CONTROLLER_APPLY_BROKER_ID;
+use mqcontainer_raft::MemberId;
 
 use super::elections::NATIVE_HEARTBEAT;
 use super::world::{Node, World, command};

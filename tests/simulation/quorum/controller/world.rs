@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use mqcontainer::config::{self, Config};
-use mqcontainer::container::host_env;
-use mqcontainer::controller::{GroupStatus, Input, Machine, Output};
-use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::ids::Moment;
-use mqcontainer::raft::{HardState, Role};
+use mqcontainer::internal::host_env;
+use mqcontainer_config::{self as config, Config};
+use mqcontainer_controller::{GroupStatus, Input, Machine, Output};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::Moment;
+use mqcontainer_raft::{HardState, Role};
 
 use crate::support::rng::SeededRng;
 

@@ -1,7 +1,7 @@
 //! Liveness: after all faults have ended, one leader accepts writes, and all members have the leader's log, membership
 //! and commit offset.
 
-use mqcontainer::raft::MembershipId;
+use mqcontainer_raft::MembershipId;
 
 /// The state of a member that must match the leader's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mqcontainer::raft::{MemberId, Membership, MembershipId};
+use mqcontainer_raft::{MemberId, Membership, MembershipId};
 
 #[derive(Debug, Default)]
 pub struct Memberships {
@@ -60,7 +60,7 @@ impl Memberships {
 
 #[test]
 fn multi_voter_changes_and_stale_membership_elections_are_detected() {
-    use mqcontainer::raft::Term;
+    use mqcontainer_raft::Term;
     let membership_at = |version, voters: &[u32]| {
         let mut membership = Membership::initial(voters.iter().copied().map(MemberId));
         membership.id = MembershipId { term: Term(1), version };

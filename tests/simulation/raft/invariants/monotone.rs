@@ -1,7 +1,7 @@
 //! Monotonicity: the persisted term and membership never regress, and neither does the commit offset within one run of
 //! a process.
 
-use mqcontainer::raft::HardState;
+use mqcontainer_raft::HardState;
 
 /// Checks that a newly saved hard state does not lower the term or the membership id, or change the vote within a term.
 pub fn check_disk(member: usize, before: &HardState, after: &HardState) -> Result<(), String> {
@@ -22,7 +22,7 @@ pub fn check_committed(member: usize, before: i64, after: i64) -> Result<(), Str
 
 #[test]
 fn regressed_hard_state_or_commit_offset_is_detected() {
-    use mqcontainer::raft::{MemberId, Term};
+    use mqcontainer_raft::{MemberId, Term};
     let hard_state = |term, voted: Option<u32>| HardState {
         term: Term(term),
         voted_for: voted.map(MemberId),

@@ -1,7 +1,7 @@
 //! Persistence: a member persists its state before it sends a message that depends on it (Raft figure 2, "before
 //! responding to RPCs").
 
-use mqcontainer::raft::{HardState, MemberId, Message};
+use mqcontainer_raft::{HardState, MemberId, Message};
 
 /// Checks a message that `me` sends to `to`. `disk` is the term, vote and membership that `me` has persisted.
 pub fn check(me: MemberId, to: MemberId, disk: &HardState, message: &Message) -> Result<(), String> {
@@ -28,7 +28,7 @@ pub fn check(me: MemberId, to: MemberId, disk: &HardState, message: &Message) ->
 
 #[test]
 fn unpersisted_vote_is_detected() {
-    use mqcontainer::raft::Term;
+    use mqcontainer_raft::Term;
     let [me, to] = [0, 1].map(MemberId);
     let disk = |term, voted_for| HardState { term: Term(term), voted_for, ..HardState::default() };
     let granted = Message::VoteAnswer { term: Term(3), granted: true };

@@ -1,7 +1,7 @@
 //! Commit rule (Raft 5.4.2): a leader commits only data that a majority of its voters has stored durably, and only up
 //! to a record of its own term.
 
-use mqcontainer::raft::{MemberId, Membership};
+use mqcontainer_raft::{MemberId, Membership};
 
 use crate::raft::log::{Log, Record};
 

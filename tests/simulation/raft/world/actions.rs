@@ -3,8 +3,8 @@
 //! The core is the pure Raft state machine. Its hard state is the term, vote and membership that it persists. An
 //! incarnation is one run of a member's process. Delays are in simulated microseconds.
 
-use mqcontainer::protocol::ha::Epoch;
-use mqcontainer::raft::{Action, Event, HardState, MemberId, Message, Term};
+use mqcontainer_protocol::ha::Epoch;
+use mqcontainer_raft::{Action, Event, HardState, MemberId, Message, Term};
 
 use super::{SimEvent, World, describe_action};
 use crate::raft::bugs::Bug;

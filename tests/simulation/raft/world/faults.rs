@@ -3,7 +3,7 @@
 //! An incarnation is one run of a member's process, and the hard state is its persisted term, vote and membership.
 //! Times are in simulated microseconds. The strings passed to `coverage.hit` name the counters in `raft/coverage.rs`.
 
-use mqcontainer::raft::{Event, HardState, MemberChange, SuspectedLogLoss};
+use mqcontainer_raft::{Event, HardState, MemberChange, SuspectedLogLoss};
 
 use super::{CONVERGENCE_TIMEOUT, OPTIONS, SECOND, SimEvent, World};
 use crate::raft::bugs::Bug;
@@ -48,7 +48,7 @@ impl World {
             let machine = &self.machines[*member];
             machine.process.as_ref().is_some_and(|process| match (self.bug, process.role) {
                 (Some(Bug::IgnoreLease), AssignedRole::Lead { .. }) => {
-                    process.raft.role() == mqcontainer::raft::Role::Leader
+                    process.raft.role() == mqcontainer_raft::Role::Leader
                 }
                 _ => process.raft.may_accept_writes(machine.local_time(self.now)),
             })

@@ -5,9 +5,9 @@
 //! records in frames, and the follower reports its offsets. An incarnation is one run of a member's process, and its
 //! core is the pure Raft state machine.
 
-use mqcontainer::protocol::ha::Epoch;
-use mqcontainer::raft::{Event, Term};
-use mqcontainer::replication::epochs::Epochs;
+use mqcontainer_protocol::ha::Epoch;
+use mqcontainer_raft::{Event, Term};
+use mqcontainer_replication::epochs::Epochs;
 
 use super::{SimEvent, World};
 use crate::raft::bugs::Bug;

@@ -15,8 +15,8 @@ mod links;
 
 use std::collections::BTreeMap;
 
-use mqcontainer::protocol::ids::PhysicalOffset;
-use mqcontainer::raft::{Action, Event, HardState, Membership, Message, Options, Role};
+use mqcontainer_protocol::ids::PhysicalOffset;
+use mqcontainer_raft::{Action, Event, HardState, Membership, Message, Options, Role};
 
 use crate::raft::bugs::Bug;
 use crate::raft::coverage::Coverage;
@@ -347,7 +347,7 @@ impl World {
         let is_vote_request =
             matches!(&event, Some(Event::Message { message: Message::Vote { .. } | Message::PreVote { .. }, .. }));
         if self.bug == Some(Bug::VoteWithoutLogCheck) && is_vote_request {
-            log = mqcontainer::raft::LogEnd::default();
+            log = mqcontainer_raft::LogEnd::default();
         }
         // The role, the term and the target of a leadership transfer, compared below to update the coverage counters.
         let before = (process.raft.role(), process.raft.term(), process.raft.transfer_target());

@@ -1,7 +1,7 @@
 //! Scripted runs in which the archive loses an object, has a corrupt one, or loses its local files.
 
-use mqcontainer::env::{Disk, ObjectStore};
-use mqcontainer::store::ARCHIVE_DIR;
+use mqcontainer_env::{Disk, ObjectStore};
+use mqcontainer_store::ARCHIVE_DIR;
 
 use super::healing::{CLEANING_INTERVAL_MILLIS, ForeignObjects};
 use super::rules::{BUCKET, DIRECTORY, group, group_with_history};

@@ -1,8 +1,8 @@
 //! The fault phase: each action is a piece of load or a fault, followed by some of one member's background work.
 
-use mqcontainer::env::{Disk, ObjectStore};
-use mqcontainer::protocol::ids::Millis;
-use mqcontainer::store::{FloorLimits, TopicRetention};
+use mqcontainer_env::{Disk, ObjectStore};
+use mqcontainer_protocol::ids::Millis;
+use mqcontainer_store::{FloorLimits, TopicRetention};
 
 use super::member::{Member, Step};
 use super::network::Damage;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mqcontainer::env::ObjectStore;
-use mqcontainer::protocol::ids::PhysicalOffset;
-use mqcontainer::store::stored_archive::{self, StoredArchive};
+use mqcontainer_env::ObjectStore;
+use mqcontainer_protocol::ids::PhysicalOffset;
+use mqcontainer_store::stored_archive::{self, StoredArchive};
 use serde_json::Value;
 
 use super::history::Message;

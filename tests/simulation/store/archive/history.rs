@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
 #[derive(Clone)]
 pub struct Message {

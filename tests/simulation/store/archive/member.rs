@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use mqcontainer::env::{ObjectDirectory, ObjectStore};
-use mqcontainer::protocol::ids::{Now, PhysicalOffset};
-use mqcontainer::store::{ARCHIVE_DIR, Event, Job, JobDone, Store, View};
+use mqcontainer_env::{ObjectDirectory, ObjectStore};
+use mqcontainer_protocol::ids::{Now, PhysicalOffset};
+use mqcontainer_store::{ARCHIVE_DIR, Event, Job, JobDone, Store, View};
 
 use super::network::Connection;
 use crate::disk::{FileSnapshot, SimDisk};

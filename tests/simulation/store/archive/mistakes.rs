@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use mqcontainer::env::Disk;
-use mqcontainer::protocol::ids::Millis;
-use mqcontainer::protocol::topic_name::TOPIC_TOMBSTONES;
-use mqcontainer::store::{ARCHIVE_DIR, ARCHIVE_MARKER_FILE, Append, ArchiveRole, NewMessage, Progress, Store};
+use mqcontainer_env::Disk;
+use mqcontainer_protocol::ids::Millis;
+use mqcontainer_protocol::topic_name::TOPIC_TOMBSTONES;
+use mqcontainer_store::{ARCHIVE_DIR, ARCHIVE_MARKER_FILE, Append, ArchiveRole, NewMessage, Progress, Store};
 
 use super::bugs::Bug;
 use super::healing::ForeignObjects;

@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use mqcontainer::env::{ObjectEntry, ObjectPage, ObjectStore};
-use mqcontainer::store::{ArchivePeer, ArchivePeers, PeerRequest, ReadMode, View};
+use mqcontainer_env::{ObjectEntry, ObjectPage, ObjectStore};
+use mqcontainer_store::{ArchivePeer, ArchivePeers, PeerRequest, ReadMode, View};
 
 use super::coverage::Coverage;
 use crate::support::rng::SeededRng;

@@ -1,7 +1,7 @@
 //! Scripted runs for what a floor hides in the archive, how long it is kept, and when the deletion of hidden objects stops.
 
-use mqcontainer::protocol::ids::Millis;
-use mqcontainer::store::{ArchiveRole, KeyQuery};
+use mqcontainer_protocol::ids::Millis;
+use mqcontainer_store::{ArchiveRole, KeyQuery};
 use serde_json::Value;
 
 use super::healing::{CLEANING_INTERVAL_MILLIS, WEEK_MILLIS};

@@ -2,10 +2,10 @@
 //! message that the replica must have, or return one that is hidden, lost or altered.
 
 use bytes::Bytes;
-use mqcontainer::protocol::headers::offset::Boundary;
-use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
-use mqcontainer::store::{FloorLimits, KeyQuery, ReadError, ReadMode, ReadRequest, ScanLimit, View};
+use mqcontainer_protocol::headers::offset::Boundary;
+use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::record::{BodyCrc, RecordView};
+use mqcontainer_store::{FloorLimits, KeyQuery, ReadError, ReadMode, ReadRequest, ScanLimit, View};
 
 use super::history::{History, Message};
 use super::world::{QUEUES, TOPICS, World};

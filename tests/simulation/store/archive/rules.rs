@@ -1,8 +1,8 @@
 //! One scripted run for each rule by which the archive survives a mistake or a failure.
 
-use mqcontainer::env::{Disk, ObjectStore};
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
-use mqcontainer::store::{ARCHIVE_DIR, ARCHIVE_MARKER_FILE, ArchiveRole, ArchiveStatus, TopicRetention};
+use mqcontainer_env::{Disk, ObjectStore};
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId};
+use mqcontainer_store::{ARCHIVE_DIR, ARCHIVE_MARKER_FILE, ArchiveRole, ArchiveStatus, TopicRetention};
 
 use super::bugs::{Bug, assert_noticed};
 use super::coverage::Coverage;

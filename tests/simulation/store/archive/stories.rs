@@ -1,8 +1,8 @@
 //! Scripted runs for the bugs that the seeds or a review have found.
 
-use mqcontainer::env::ObjectStore;
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
-use mqcontainer::store::{ArchiveRole, TopicRetention};
+use mqcontainer_env::ObjectStore;
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId};
+use mqcontainer_store::{ArchiveRole, TopicRetention};
 
 use super::coverage::Coverage;
 use super::healing::{CLEANING_INTERVAL_MILLIS, ForeignObjects};

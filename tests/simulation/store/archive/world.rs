@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::ObjectStore;
-use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer::protocol::topic_name::{TOPIC_FLOORS, TOPIC_TOMBSTONES};
-use mqcontainer::store::owner::StoreOwner;
-use mqcontainer::store::{
+use mqcontainer_config::FlushDiskType;
+use mqcontainer_env::ObjectStore;
+use mqcontainer_protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer_protocol::topic_name::{TOPIC_FLOORS, TOPIC_TOMBSTONES};
+use mqcontainer_store::owner::StoreOwner;
+use mqcontainer_store::{
     Append, AppendError, Appended, ArchiveAccess, ArchiveCache, ArchivePolicy, ArchiveRole, CommitOffsetSource, Job,
     NewMessage, Options, Progress, ReadMode, Store, TopicFloor, TopicRetention,
 };
