@@ -13,7 +13,7 @@ use crate::support::remoting::Peer;
 use crate::support::requests::{command, command_with_body, with_fields};
 use crate::support::{TestClient, pull_command, send_command, until};
 
-const GROUP: &str = "examples";
+const GROUP: &str = "readers";
 const SUB_VERSION: i64 = 7;
 
 struct Consumer {
@@ -21,15 +21,22 @@ struct Consumer {
     /// The response to GET_CONSUMER_RUNNING_INFO.
     report: Value,
     credentials: Option<Credentials>,
+    group: String,
 }
 
 impl Consumer {
     async fn connect(cluster: &Cluster, host: &str, report: Value) -> Consumer {
         let address = cluster.host(host).address("proxy.remotingListenPort");
-        Consumer { peer: Peer::connect(address.parse().unwrap()).await, report, credentials: None }
+        Consumer {
+            peer: Peer::connect(address.parse().unwrap()).await,
+            report,
+            credentials: None,
+            group: GROUP.to_owned(),
+        }
     }
 
     async fn call(&mut self, mut request: Command) -> Command {
+        request.ext.set_text("consumerGroup", &self.group);
         self.credentials.iter().for_each(|credentials| credentials.sign(&mut request));
         self.peer.send(&request).await;
         self.next_response().await
@@ -71,7 +78,7 @@ impl Consumer {
 
 /// Builds a long poll without a subscription.
 fn pull(from: i64) -> Command {
-    let fields = [("bname", "a"), ("sysFlag", "2"), ("suspendTimeoutMillis", "100000")];
+    let fields = [("consumerGroup", GROUP), ("bname", "a"), ("sysFlag", "2"), ("suspendTimeoutMillis", "100000")];
     let mut pull = with_fields(pull_command("orders", QueueOffset(from)), &fields);
     pull.ext.remove("subscription");
     pull.ext.set("subVersion", SUB_VERSION);
@@ -142,6 +149,7 @@ async fn a_pull_never_gets_a_filter_that_could_skip_its_messages() {
     let cluster = start().await;
     for (kind, filter, expected) in [("TAG", "red", "red"), ("SQL92", "TAGS = 'blue'", "blue")] {
         let mut consumer = Consumer::connect(&cluster, "b", anonymous_report(kind, filter)).await;
+        consumer.group = expected.to_owned();
         assert_eq!(consumer.bodies().await, [expected]);
         assert_eq!(consumer.members().await, json!([]));
     }
@@ -153,6 +161,19 @@ async fn a_pull_never_gets_a_filter_that_could_skip_its_messages() {
         let by_sql = with_fields(pull(0), &[("expressionType", "SQL92")]);
         assert_eq!(consumer.call(by_sql).await.code, response::SUBSCRIPTION_NOT_EXIST);
     }
+}
+
+#[tokio::test]
+async fn a_consumer_that_reports_no_filter_is_refused_while_its_group_disagrees() {
+    let cluster = start().await;
+    let mut members = Vec::new();
+    for filter in ["red || blue", "red"] {
+        let mut member = Consumer::connect(&cluster, "b", anonymous_report("TAG", filter)).await;
+        assert_eq!(member.bodies().await[0], "red");
+        members.push(member);
+    }
+    let mut silent = Consumer::connect(&cluster, "a", json!({})).await;
+    assert_eq!(silent.call(pull(0)).await.code, response::SUBSCRIPTION_NOT_LATEST);
 }
 
 #[tokio::test]
@@ -168,7 +189,7 @@ async fn a_report_registers_only_what_its_user_may_subscribe_to() {
     let user = json!({ "username": "reader", "password": "secret-of-reader", "userType": "Normal" });
     admin.call(&broker, command_with_body(request::AUTH_CREATE_USER, &[("username", "reader")], &user)).await.unwrap();
     let entries =
-        ["Topic:orders", "Group:examples"].map(|it| json!({ "resource": it, "actions": ["Sub"], "decision": "Allow" }));
+        ["Topic:orders", "Group:readers"].map(|it| json!({ "resource": it, "actions": ["Sub"], "decision": "Allow" }));
     let acl = json!({ "subject": "User:reader", "policies": [{ "entries": entries }] });
     admin
         .call(&broker, command_with_body(request::AUTH_CREATE_ACL, &[("subject", "User:reader")], &acl))

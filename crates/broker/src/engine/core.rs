@@ -493,7 +493,7 @@ impl Core {
         self.lite_handler().on_connection_closed(Some(connection), actions);
         self.pop.cancel_polls_of(connection, None, &self.context, actions);
         self.consumer_state.broadcast_resets.on_connection_closed(connection);
-        self.consumer_state.group_filters.on_connection_closed(connection);
+        self.consumer_state.group_filters.on_connection_closed(self.context.time.steady, connection);
         for pull in self.consumer_state.pending_pulls.release_connection(connection) {
             // The connection is closed, so this response is never delivered. It only makes the actor drop its entry for
             // the request.

@@ -53,6 +53,12 @@ impl Core {
             && let Some((group, filters)) = consumer_state.group_filters.take_unsaved()
         {
             let first_new_action = actions.len();
+            // Only a heartbeat has created the topic that holds them.
+            if !filters.is_empty()
+                && let Some(queue_count) = metadata.groups.get(&group).map(|(_, settings)| settings.retry_queue_nums)
+            {
+                metadata.create_retry_topic(context, &group, queue_count, |_| false, 0);
+            }
             saved_filters::save(&mut metadata.topics, context, &group, &filters);
             append_metadata_changes(metadata, ha, context, context.time.wall, first_new_action, actions);
         }
@@ -105,6 +111,9 @@ impl Core {
         result: Result<Appended, Error>,
         actions: &mut Vec<Action>,
     ) {
+        for topic in diversion.dead_letters.iter().filter(|_| result.is_ok()) {
+            self.stats.record_dead_letter(topic, &diversion.pull.group);
+        }
         if let Some(settled) = self.pull_handler().on_diverted(diversion, result, actions) {
             self.finish_pull(settled, actions);
         }

@@ -3,6 +3,9 @@
 use super::header;
 use crate::ids::{Millis, QueueId, QueueOffset};
 
+/// The header field with which a Proxy says that the `*` in a pull stands for a filter that it does not know.
+pub const FILTER_UNKNOWN_FIELD: &str = "isFilterUnknown";
+
 header! {
     /// Read messages of one queue (11 PULL_MESSAGE, 361 LITE_PULL_MESSAGE).
     PullRequest<'a> = "PullMessageRequestHeader" {

@@ -3,7 +3,8 @@
 //! That heartbeat may be 30 seconds away, and a pull names neither its client nor its filter. The Proxy therefore asks the
 //! client itself (GET_CONSUMER_RUNNING_INFO), and adds the reported filter to its pulls. A Java 5 client also reports its
 //! id, so the Proxy registers it, and it keeps its queues. Go's client reports nothing. Its pulls ask for all tags,
-//! which is safe because clients filter by tag again. They do not evaluate SQL92, so such a pull stays unchanged.
+//! which clients filter again, and are marked, so that a broker can refuse them while the group's members disagree.
+//! Clients do not evaluate SQL92, so such a pull stays unchanged.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use mqcontainer_protocol::body::heartbeat::{
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::{Command, FLAG_ONEWAY};
 use mqcontainer_protocol::headers::client::{ConsumerGroupRequest, ConsumerRunningInfoRequest};
-use mqcontainer_protocol::headers::pull::PullRequest;
+use mqcontainer_protocol::headers::pull::{FILTER_UNKNOWN_FIELD, PullRequest};
 use mqcontainer_protocol::{filter, json, sys_flag, topic_name};
 use serde::Deserialize;
 
@@ -151,7 +152,8 @@ impl Arrival {
 fn add_filter(pull: &mut Command, reported: &[SubscriptionData]) {
     let Ok(header) = PullRequest::decode(&pull.ext) else { return };
     let is_current = |it: &&SubscriptionData| it.topic == header.topic && it.sub_version >= header.sub_version;
-    let (expression_type, expression) = match reported.iter().find(is_current) {
+    let current = reported.iter().find(is_current);
+    let (expression_type, expression) = match current {
         Some(it) if !it.class_filter_mode => (it.expression_type.as_str(), it.sub_string.as_str()),
         None if filter::is_tag_type(header.expression_type) => ("TAG", "*"),
         _ => return,
@@ -160,6 +162,9 @@ fn add_filter(pull: &mut Command, reported: &[SubscriptionData]) {
     pull.ext.set_number("sysFlag", flags);
     pull.ext.set_text("subscription", expression);
     pull.ext.set_text("expressionType", expression_type);
+    if current.is_none() {
+        pull.ext.set_text(FILTER_UNKNOWN_FIELD, "true");
+    }
 }
 
 impl RunningInfo {

@@ -76,7 +76,7 @@ impl Poll {
 
     /// Returns the filters that a read must apply, if other members of the group have different ones.
     pub(crate) fn read_filters(&self, groups: &GroupFilters, pair: &TopicGroup) -> Option<ReadFilters> {
-        groups.for_read(&pair.group, &pair.topic, self.selector.as_ref()?, None)
+        groups.for_read(&pair.group, &pair.topic, self.selector.as_ref()?)
     }
 
     /// Returns whether the poll reads this queue of its topic or of a retry topic. Every poll reads the retry topics.

@@ -277,7 +277,7 @@ fn report_filter(
     cx: &mut Context<'_>,
 ) -> Option<Arc<Selector>> {
     let expression = Expression::new(header.exp_type, header.exp.or((kind == PollKind::Pop).then_some(""))?);
-    let selector = cx.group_filters.on_pop(cx.broker.time.steady, topic_group, client.connection, expression);
+    let selector = cx.group_filters.on_request(cx.broker.time.steady, topic_group, client.connection, None, expression);
     (expression != Expression::ALL).then_some(selector)
 }
 

@@ -31,20 +31,34 @@ pub(crate) enum PullFilters {
     Retries(BTreeMap<Arc<str>, ReadFilters>),
 }
 
+enum Outcome {
+    Own,
+    Foreign,
+    Unclaimed,
+    Skipped,
+}
+
 impl PullFilters {
-    fn claim(&self, record: &RecordView<'_>, budget: &mut FilterBudget) -> Result<Claim, ReadError> {
+    fn sort(&self, record: &RecordView<'_>, budget: &mut FilterBudget) -> Result<Outcome, ReadError> {
         let by_topic = match self {
-            PullFilters::Topic(filters) => return filters.claim(record, budget),
+            PullFilters::Topic(filters) => {
+                return Ok(match filters.claim(record, budget)? {
+                    Claim::Own => Outcome::Own,
+                    Claim::Other => Outcome::Foreign,
+                    Claim::Nobody => Outcome::Skipped,
+                });
+            }
             PullFilters::Retries(by_topic) => by_topic,
         };
         let Some(filters) = record.property(key::RETRY_TOPIC).and_then(|topic| by_topic.get(topic)) else {
-            return Ok(Claim::Own);
+            return Ok(Outcome::Own);
         };
         Ok(match filters.claim(record, budget)? {
-            claim if is_diverted(record) => claim,
-            Claim::Other if filters.own.is_some() => Claim::Other,
+            // The group has been moved past the original on the promise of this copy.
+            Claim::Nobody if is_diverted(record) => Outcome::Unclaimed,
+            Claim::Other if is_diverted(record) || filters.own.is_some() => Outcome::Foreign,
             // A consumer has asked for this retry, so it is never skipped.
-            _ => Claim::Own,
+            _ => Outcome::Own,
         })
     }
 }
@@ -53,14 +67,14 @@ impl PullFilters {
 pub(crate) struct SortedRead {
     pub(crate) pull: Box<Pull>,
     pub(crate) filters: PullFilters,
-    /// The filters of members that have left, but may be restarting.
-    pub(crate) departed: Option<ReadFilters>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Message {
     pub(crate) offset: QueueOffset,
     pub(crate) record: Bytes,
+    /// Whether this is the copy for another member, and no filter of the group selects it any more.
+    pub(crate) is_unclaimed: bool,
 }
 
 #[derive(Debug)]
@@ -70,20 +84,12 @@ pub(crate) struct SortedBatch {
     pub(crate) own: Vec<Message>,
     /// The messages of other members.
     pub(crate) foreign: Vec<Message>,
-    /// The messages that only departed members subscribe to.
-    pub(crate) departed: Vec<Message>,
 }
 
 impl SortedBatch {
-    /// Treats the messages of departed members like those of connected ones.
-    pub(crate) fn include_departed(&mut self) {
-        self.foreign.append(&mut self.departed);
-        self.foreign.sort_by_key(|message| message.offset);
-    }
-
-    /// Ends the batch before the first message of another member.
-    pub(crate) fn stop_before_foreign(&mut self) {
-        if let Some(end) = self.foreign.first().map(|message| message.offset) {
+    /// Ends the batch before the messages of other members, except for the first `copied` of them.
+    pub(crate) fn stop_before_foreign(&mut self, copied: usize) {
+        if let Some(end) = self.foreign.get(copied).map(|message| message.offset) {
             self.own.retain(|message| message.offset < end);
             self.read.next = end;
         }
@@ -116,11 +122,9 @@ impl SortedPull {
 
 impl SortedRead {
     fn sort(&self, view: &View, read_mode: ReadMode) -> Result<SortedBatch, ReadError> {
-        let SortedRead { pull, filters, departed } = self;
+        let SortedRead { pull, filters } = self;
         let may_match = |tags_code: i64| match filters {
-            PullFilters::Topic(filters) => {
-                filters.may_match(tags_code) || departed.as_ref().is_some_and(|it| it.may_match(tags_code))
-            }
+            PullFilters::Topic(filters) => filters.may_match(tags_code),
             PullFilters::Retries(_) => true,
         };
         let request = ReadRequest {
@@ -133,7 +137,6 @@ impl SortedRead {
         };
         let mut read = view.read(&request, read_mode)?;
         let (mut own, mut foreign, mut budget) = (Vec::new(), Vec::new(), FilterBudget::new(read_mode));
-        let mut of_departed = Vec::new();
         for record in std::mem::take(&mut read.messages) {
             let Ok(parsed) = RecordView::parse(&record, BodyCrc::Trust) else { continue };
             let offset = lmq::offset_in(&parsed, &pull.topic).min(read.next).max(pull.from);
@@ -145,19 +148,14 @@ impl SortedRead {
                     break;
                 }
             }
-            match filters.claim(&parsed, &mut budget)? {
-                Claim::Own => own.push(Message { offset, record }),
-                Claim::Other => foreign.push(Message { offset, record }),
-                Claim::Nobody => {
-                    if let Some(departed) = departed
-                        && departed.claim(&parsed, &mut budget)? == Claim::Other
-                    {
-                        of_departed.push(Message { offset, record });
-                    }
-                }
+            match filters.sort(&parsed, &mut budget)? {
+                Outcome::Own => own.push(Message { offset, record, is_unclaimed: false }),
+                Outcome::Foreign => foreign.push(Message { offset, record, is_unclaimed: false }),
+                Outcome::Unclaimed => foreign.push(Message { offset, record, is_unclaimed: true }),
+                Outcome::Skipped => {}
             }
         }
-        Ok(SortedBatch { read, own, foreign, departed: of_departed })
+        Ok(SortedBatch { read, own, foreign })
     }
 }
 
@@ -185,4 +183,6 @@ pub struct Diversion {
     pub(crate) pull: Box<Pull>,
     pub(crate) batch: SortedBatch,
     pub(crate) durability: Durability,
+    /// The original topic of each copy that is a dead letter.
+    pub(crate) dead_letters: Vec<Arc<str>>,
 }

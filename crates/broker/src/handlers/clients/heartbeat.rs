@@ -11,7 +11,7 @@ use mqcontainer_protocol::body::heartbeat::ConsumeFromWhere;
 use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::client::HeartbeatResponse;
-use mqcontainer_protocol::{forwarded, sys_flag, topic_name};
+use mqcontainer_protocol::{forwarded, sys_flag};
 
 use super::unregister_client;
 use crate::basics::context::BrokerContext;
@@ -26,6 +26,7 @@ use crate::tables::clients::heartbeat::{DecodedHeartbeat, DeferredClientRequests
 use crate::tables::clients::registry::{GroupHeartbeat, Member};
 use crate::tables::metadata::Metadata;
 use crate::tables::metadata::groups::is_expiring;
+use crate::tables::metadata::topics::Topics;
 
 /// Handles HEART_BEAT or UNREGISTER_CLIENT. A large heartbeat is decoded outside the actor first.
 pub(crate) fn handle(
@@ -166,21 +167,10 @@ fn create_retry_topic(
     queue_count: i32,
     heartbeat: &GroupHeartbeat,
 ) {
-    let retry_topic = topic_name::retry_topic(group);
-    if metadata.topics.get(&retry_topic).is_some() {
-        return;
-    }
-    // `uncommitted` holds the metadata changes that the DLedger group has not committed yet. Do not create the retry
-    // topic while too many are pending or memory is short; the next heartbeat tries again.
-    let may_create = !context.is_slave()
-        && context.memory_shortage.is_none()
-        && !metadata.uncommitted.is_full()
-        && !metadata.is_being_deleted(context, &retry_topic);
-    // A `%LMQ%` group gets no retry topic if its name contains characters that are illegal in a topic name.
-    if may_create && (!context.serves_lmq_group(group) || topic_name::check_group(group).is_ok()) {
-        let mut topics = heartbeat.subscriptions.iter().flat_map(|subscriptions| subscriptions.by_topic.keys());
-        let ordered = topics.any(|topic| metadata.topics.get(topic).is_some_and(|(_, topic)| topic.order));
-        let sys_flag = if heartbeat.data.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
-        metadata.topics.get_or_create(context.time.wall, &retry_topic, queue_count, ordered, sys_flag);
-    }
+    let is_ordered = |topics: &Topics| {
+        let mut names = heartbeat.subscriptions.iter().flat_map(|subscriptions| subscriptions.by_topic.keys());
+        names.any(|name| topics.get(name).is_some_and(|(_, topic)| topic.order))
+    };
+    let sys_flag = if heartbeat.data.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
+    metadata.create_retry_topic(context, group, queue_count, is_ordered, sys_flag);
 }

@@ -10,7 +10,8 @@
 //! | Of ordered consumers, or of consumers that read no retries | Stops the pull, until a subscriber owns the queue |
 //! | On a broker that cannot store a copy | Does the same |
 //!
-//! A copy is skipped once no filter of the group selects it, as after a rollout that has removed its tag.
+//! A copy is never skipped. If its subscribers have left for good before one of them owned the retry queue, as in a
+//! rollout that drops a tag, it is *unclaimed* and becomes a dead letter.
 
 use std::sync::Arc;
 
@@ -31,7 +32,7 @@ use crate::basics::error::Error;
 use crate::features::pop::revive::build_copy;
 use crate::features::pull::consumer_state::ConsumerState;
 use crate::features::pull::long_poll::{Pull, Sharing};
-use crate::features::pull::sorted_read::{Diversion, PullFilters, SortedBatch, SortedPull, SortedRead};
+use crate::features::pull::sorted_read::{Diversion, Message, PullFilters, SortedBatch, SortedPull, SortedRead};
 use crate::features::responses::{GatedResponse, ResponseGate};
 use crate::features::retry::origin::set_origin;
 use crate::features::scheduled::delay::levels::queue_of;
@@ -39,7 +40,7 @@ use crate::features::send::property_limit;
 use crate::messages::action::{Action, AfterAppend};
 use crate::tables::filter::groups::RECHECK_MILLIS;
 use crate::tables::filter::retry::{DIVERTED, REQUEUED};
-use crate::tables::filter::selector::ReadFilters;
+use crate::tables::offsets::TopicGroup;
 
 /// How long a new master may not know that a group is ordered. Clients renew their queue locks every 20 s, and stop
 /// consuming after 30 s without one.
@@ -55,22 +56,18 @@ const REQUEUES_PER_LEVEL: usize = 4;
 /// Returns the action that reads a pull. The group's filters may have changed while the pull was held.
 pub(super) fn read_action(consumer_state: &mut ConsumerState, context: &BrokerContext, mut pull: Box<Pull>) -> Action {
     let groups = &consumer_state.group_filters;
-    let (filters, departed) = match &pull.sharing {
-        Sharing::Filter(own) => {
-            let live = groups.for_read(&pull.group, &pull.topic, own, Some(pull.connection));
-            let departed = groups.departed(&pull.group, &pull.topic, own);
-            let only_own = || ReadFilters { own: Some(Arc::clone(own)), others: Vec::new() };
-            (live.or_else(|| departed.is_some().then(only_own)), departed)
-        }
+    let pair = || TopicGroup { topic: Arc::clone(&pull.topic), group: Arc::clone(&pull.group) };
+    let filters = match &pull.sharing {
+        Sharing::Filter(own) => groups.for_read(&pull.group, &pull.topic, own),
         Sharing::Retries if groups.is_disputed(&pull.group) => return read_retries(consumer_state, pull),
-        Sharing::UnknownFilter if groups.is_disputed(&pull.group) => {
+        Sharing::UnknownFilter if groups.may_disagree(&pair(), pull.connection) => {
             consumer_state.refund_credit(&mut pull);
             return Action::Reply { to: pull.request_id, response: not_found_response(context, &pull) };
         }
-        Sharing::Retries | Sharing::UnknownFilter | Sharing::None => (None, None),
+        Sharing::Retries | Sharing::UnknownFilter | Sharing::None => None,
     };
     match filters {
-        Some(filters) => Action::Scan(Arc::new(SortedRead { pull, filters: PullFilters::Topic(filters), departed })),
+        Some(filters) => Action::Scan(Arc::new(SortedRead { pull, filters: PullFilters::Topic(filters) })),
         None => Action::Pull { pull },
     }
 }
@@ -78,7 +75,7 @@ pub(super) fn read_action(consumer_state: &mut ConsumerState, context: &BrokerCo
 /// Returns the action that reads the group's retry topic with the filters of the original topics.
 pub(crate) fn read_retries(consumer_state: &ConsumerState, pull: Box<Pull>) -> Action {
     let filters = PullFilters::Retries(consumer_state.group_filters.for_retries(&pull.group, pull.connection));
-    Action::Scan(Arc::new(SortedRead { pull, filters, departed: None }))
+    Action::Scan(Arc::new(SortedRead { pull, filters }))
 }
 
 /// A pull that continues like any other, with the consumer's own messages in `batch`.
@@ -108,19 +105,24 @@ impl PullHandler<'_> {
                 return None;
             }
         };
-        let has_only_own = batch.foreign.is_empty() && batch.departed.is_empty();
-        let retry_topic = if has_only_own { None } else { self.diversion_topic(&pull) };
-        if retry_topic.is_some() {
-            batch.include_departed();
-        }
-        if let Some(retry_topic) = retry_topic
+        if !batch.foreign.is_empty()
             && let Some(durability) = self.attainable_durability()
-            && let Some(messages) =
-                batch.foreign.iter().map(|it| copy_for(&pull, &it.record, &retry_topic, self.context)).collect()
         {
-            let then = AfterAppend::Diversion(Box::new(Diversion { pull, batch, durability }));
-            actions.push(Action::Append { messages: Append { messages }, then });
-            return None;
+            let retry_topic = self.diversion_topic(&pull);
+            let copy = |message: &Message| match message.is_unclaimed {
+                true => self.dead_letter(&pull, &message.record),
+                false => copy_for(&pull, &message.record, retry_topic.as_ref()?, self.context),
+            };
+            let copies = Append { messages: batch.foreign.iter().map_while(copy).collect() };
+            if !copies.messages.is_empty() {
+                batch.stop_before_foreign(copies.messages.len());
+                let dead_letters = copies.messages.iter().filter(|copy| topic_name::is_dlq(&copy.topic));
+                let topics = dead_letters.filter_map(|copy| properties::get_stored(&copy.properties, key::RETRY_TOPIC));
+                let dead_letters = topics.map(Arc::from).collect();
+                let then = AfterAppend::Diversion(Box::new(Diversion { pull, batch, durability, dead_letters }));
+                actions.push(Action::Append { messages: copies, then });
+                return None;
+            }
         }
         self.stop_at_foreign(pull, batch, actions)
     }
@@ -128,7 +130,7 @@ impl PullHandler<'_> {
     /// Continues a pull after the append of its copies. If that has failed, as on a full disk, the pull stops instead.
     pub(crate) fn on_diverted(
         &mut self,
-        Diversion { pull, batch, durability }: Diversion,
+        Diversion { pull, batch, durability, .. }: Diversion,
         result: Result<Appended, Error>,
         actions: &mut Vec<Action>,
     ) -> Option<SettledPull> {
@@ -152,17 +154,17 @@ impl PullHandler<'_> {
         let may_be_ordered = settings.consume_message_orderly
             || self.clients.locks.has_active_lock(now, &pull.group)
             || awaited_since.is_some_and(|since| now.since(since) < LOCKS_UNKNOWN_MILLIS);
-        let all_read_retries = self.clients.consumers.get(&pull.group)?.consumption.values().all(|member| {
+        let members_read_retries = self.clients.consumers.get(&pull.group)?.consumption.values().all(|member| {
             member.consume_type != ConsumeType::ConsumePop && member.subscriptions.by_topic.contains_key(&**retry_topic)
         });
+        let all_read_retries =
+            members_read_retries && !self.consumer_state.group_filters.has_consumers_without_heartbeats(&pull.group);
         // The copy of such a message could not name the topic to which the group subscribes.
         let holds_copies = pull.sharing != Sharing::Retries
             && (topic_name::is_retry(&pull.topic)
                 || topic_name::is_dlq(&pull.topic)
                 || topic_name::is_lmq(&pull.topic));
-        let can_store = !context.is_slave()
-            && self.ha.may_deliver_delayed(context)
-            && perm::is_writable(i32::from(context.config.requests.permission))
+        let can_store = perm::is_writable(i32::from(context.config.requests.permission))
             && perm::is_writable(config.perm)
             && perm::is_readable(config.perm)
             && config.read_queue_nums > 0
@@ -170,8 +172,22 @@ impl PullHandler<'_> {
         (all_read_retries && can_store && !may_be_ordered && !holds_copies).then(|| Arc::clone(retry_topic))
     }
 
-    /// Returns the durability of a send, unless its slaves are offline. Each pull would then add copies and time out.
+    /// Builds the dead letter for an unclaimed copy, and creates its topic.
+    fn dead_letter(&mut self, pull: &Pull, record: &Bytes) -> Option<NewMessage> {
+        let (copy, mut text) = build_copy(record, self.context)?;
+        for name in [DIVERTED, REQUEUED, key::DELAY_TIME_LEVEL, key::REAL_TOPIC, key::REAL_QUEUE_ID] {
+            properties::remove(&mut text, name);
+        }
+        let topic = self.metadata.ensure_dead_letter_topic(self.context, &pull.group).ok()?;
+        Some(NewMessage { topic, queue: QueueId(0), properties: text.into(), ..copy })
+    }
+
+    /// Returns the durability of a send, if this broker can store one. With its slaves offline, each pull would add
+    /// copies and time out.
     fn attainable_durability(&self) -> Option<Durability> {
+        if self.context.is_slave() || !self.ha.may_deliver_delayed(self.context) {
+            return None;
+        }
         let durability = self.ha.required_durability(self.context).ok()?;
         (self.ha.replicated_offset(durability.replicas).0 > 0).then_some(durability)
     }
@@ -182,7 +198,7 @@ impl PullHandler<'_> {
         mut batch: SortedBatch,
         actions: &mut Vec<Action>,
     ) -> Option<SettledPull> {
-        batch.stop_before_foreign();
+        batch.stop_before_foreign(0);
         if batch.foreign.is_empty() || batch.read.next > pull.from {
             return Some(SettledPull { pull, batch, gate: ResponseGate::Immediate });
         }

@@ -86,12 +86,12 @@ impl PullHandler<'_> {
             let (topic, client) = (topic.to_string(), client.remote.to_string());
             return Err(Error::QueueIllegal { queue: header.queue_id, topic, queues: config.read_queue_nums, client });
         }
-        let Subscription { tags, sql, sharing } = self.resolve_subscription(client, &header, &group, &settings)?;
-        let sharing = self.final_sharing(sharing, &header, command);
+        let topic_group = TopicGroup { topic, group };
+        let Subscription { tags, sql, sharing } =
+            self.resolve_subscription(client, &header, command, &topic_group, &settings)?;
         let hold_until = hold_until(self.context, &header);
         let search_deadline =
             hold_until.unwrap_or_else(|| self.context.time.steady.plus(sql::SHORT_POLL_SEARCH_MILLIS));
-        let topic_group = TopicGroup { topic, group };
         let retry_filter = retry::retry_filter_for(self.metadata, &self.consumer_state.offsets, &topic_group);
         let TopicGroup { topic, group } = topic_group;
         let is_limited = self.consumer_state.throttles.applies_to(&settings);

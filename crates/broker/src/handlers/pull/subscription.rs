@@ -7,18 +7,21 @@ use mqcontainer_protocol::body::heartbeat::{MessageModel, SubscriptionData};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::delivery_limit::INSPECTION_FIELD;
 use mqcontainer_protocol::filter::{self, TagFilter};
-use mqcontainer_protocol::headers::pull::PullRequest;
+use mqcontainer_protocol::headers::pull::{FILTER_UNKNOWN_FIELD, PullRequest};
 use mqcontainer_protocol::sql92::Filter;
 use mqcontainer_protocol::sys_flag;
-use mqcontainer_protocol::topic_name::RETRY_PREFIX;
+use mqcontainer_protocol::topic_name::{self, RETRY_PREFIX};
 
 use super::PullHandler;
 use crate::basics::error::Error;
 use crate::basics::request::Client;
 use crate::features::pull::long_poll::Sharing;
-use crate::tables::clients::subscriptions::PullSubscription;
+use crate::tables::clients::Clients;
+use crate::tables::clients::subscriptions::{NO_VERSION, PullSubscription};
 use crate::tables::filter::groups::expression_of;
 use crate::tables::filter::selector::Expression;
+use crate::tables::metadata::groups;
+use crate::tables::offsets::TopicGroup;
 
 /// The grace period for a pull whose subscription version is newer than the one that the broker knows. For this long
 /// after the client's last heartbeat, such a pull is rejected, because the heartbeat with the new subscription is
@@ -38,82 +41,115 @@ pub(super) struct Subscription {
     pub(super) sharing: Sharing,
 }
 
-impl PullHandler<'_> {
-    /// Adjusts the sharing of a subscription for the retry topic, and for readers that do not move their group.
-    pub(super) fn final_sharing(&self, sharing: Sharing, header: &PullRequest<'_>, command: &Command) -> Sharing {
-        let reads_retries = header.topic.strip_prefix(RETRY_PREFIX) == Some(header.consumer_group);
-        match sharing {
-            Sharing::None if !reads_retries => Sharing::None,
-            _ if command.ext.get(INSPECTION_FIELD).is_some() || self.is_broadcasting(header.consumer_group) => {
-                Sharing::None
-            }
-            Sharing::None | Sharing::UnknownFilter if reads_retries => Sharing::Retries,
-            sharing => sharing,
-        }
-    }
+/// Where the filter of a pull comes from.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Header(Expression<'a>),
+    Heartbeat(Expression<'a>),
+    /// The pull gets all tags, and the client filters them.
+    Unknown,
+}
 
-    fn sharing_of(&self, header: &PullRequest<'_>, expression: Expression<'_>) -> Sharing {
-        if expression == Expression::ALL {
-            return Sharing::None;
-        }
-        Sharing::Filter(self.consumer_state.group_filters.selector(header.consumer_group, header.topic, expression))
-    }
+type Filters<'a> = (TagFilter, Option<Arc<Filter>>, Source<'a>);
 
-    /// Returns the tag filter or SQL92 filter of a pull, taken from its header or from its consumer's heartbeat.
+impl<'a> PullHandler<'a> {
+    /// Returns the tag filter or SQL92 filter of a pull, and records it as that of its consumer.
     pub(super) fn resolve_subscription(
         &mut self,
         client: &Client,
         header: &PullRequest<'_>,
-        group: &str,
+        command: &Command,
+        pair: &TopicGroup,
         settings: &SubscriptionGroupConfig,
     ) -> Result<Subscription, Error> {
         if self.metadata.groups.is_reading_forbidden(&settings.group_name, header.topic) {
-            return Err(Error::GroupForbiddenForTopic { group: group.to_owned(), topic: header.topic.to_owned() });
+            return Err(Error::GroupForbiddenForTopic { group: pair.group.to_string(), topic: pair.topic.to_string() });
         }
-        let is_sql_enabled = self.context.config.requests.property_filter;
-        let expression_type = header.expression_type.unwrap_or_default();
-        if header.sys_flag & sys_flag::pull::SUBSCRIPTION != 0 {
-            let expression = header.subscription.unwrap_or_default();
-            let sharing = self.sharing_of(header, Expression::new(header.expression_type, expression));
-            if let Some(filter) =
-                self.consumer_state.filters.get_or_parse_filter(is_sql_enabled, expression_type, expression)?
-            {
-                return Ok(Subscription { tags: TagFilter::All, sql: Some(filter), sharing });
+        let (tags, sql, source) = if header.sys_flag & sys_flag::pull::SUBSCRIPTION == 0 {
+            self.filters_of_heartbeat(client, header, pair, settings)?
+        } else if command.ext.get(FILTER_UNKNOWN_FIELD).is_some() {
+            let may_be_sql = header.sub_version == NO_VERSION && self.consumer_state.group_filters.uses_sql(pair);
+            self.leave_to_client(client, header, pair, may_be_sql)?
+        } else {
+            self.filters_of_header(header)?
+        };
+        // Tools read in the name of a system group or say so, and broadcasting consumers share no offsets.
+        let moves_group = command.ext.get(INSPECTION_FIELD).is_none()
+            && !groups::is_system(&pair.group)
+            && !self.is_broadcasting(&pair.group);
+        let sharing = if moves_group { self.sharing_of(client, header, pair, source) } else { Sharing::None };
+        Ok(Subscription { tags, sql, sharing })
+    }
+
+    fn sharing_of(
+        &mut self,
+        client: &Client,
+        header: &PullRequest<'_>,
+        pair: &TopicGroup,
+        source: Source<'_>,
+    ) -> Sharing {
+        let (filters, now) = (&mut self.consumer_state.group_filters, self.context.time.steady);
+        let reads_retries = header.topic.strip_prefix(RETRY_PREFIX) == Some(header.consumer_group);
+        let is_retry_topic = topic_name::is_retry(header.topic);
+        let selector = match source {
+            Source::Unknown if reads_retries => return Sharing::Retries,
+            Source::Unknown => return Sharing::UnknownFilter,
+            Source::Header(it) | Source::Heartbeat(it) if reads_retries && it == Expression::ALL => {
+                return Sharing::Retries;
             }
-            let codes = filter::tag_codes(expression)
-                .map_err(|error| Error::SubscriptionIllegal { reason: error.to_string() })?;
-            return Ok(Subscription { tags: codes.map_or(TagFilter::All, TagFilter::codes), sql: None, sharing });
+            Source::Header(it) | Source::Heartbeat(it) if is_retry_topic => {
+                filters.selector(&pair.group, &pair.topic, it)
+            }
+            Source::Header(it) => filters.on_request(now, pair, client.connection, Some(header.queue_id), it),
+            Source::Heartbeat(it) => filters.on_pull_by_heartbeat(now, pair, client.connection, it),
+        };
+        if selector.expression() == Expression::ALL { Sharing::None } else { Sharing::Filter(selector) }
+    }
+
+    fn filters_of_header<'h>(&mut self, header: &PullRequest<'h>) -> Result<Filters<'h>, Error> {
+        let is_sql_enabled = self.context.config.requests.property_filter;
+        let (kind, text) = (header.expression_type, header.subscription.unwrap_or_default());
+        let source = Source::Header(Expression::new(kind, text));
+        let sql = self.consumer_state.filters.get_or_parse_filter(is_sql_enabled, kind.unwrap_or_default(), text)?;
+        if sql.is_some() {
+            return Ok((TagFilter::All, sql, source));
         }
-        let consumer_group = self.clients.consumers.get(group);
-        let consumer_group = consumer_group.ok_or_else(|| Error::NoConsumerRegistered { group: group.to_owned() })?;
+        let codes =
+            filter::tag_codes(text).map_err(|error| Error::SubscriptionIllegal { reason: error.to_string() })?;
+        Ok((codes.map_or(TagFilter::All, TagFilter::codes), None, source))
+    }
+
+    fn filters_of_heartbeat(
+        &mut self,
+        client: &Client,
+        header: &PullRequest<'_>,
+        pair: &TopicGroup,
+        settings: &SubscriptionGroupConfig,
+    ) -> Result<Filters<'a>, Error> {
+        let (topic, group) = (|| pair.topic.to_string(), || pair.group.to_string());
+        let clients: &'a Clients = self.clients;
+        let consumers = &clients.consumers;
+        let consumer_group =
+            consumers.get(&pair.group).ok_or_else(|| Error::NoConsumerRegistered { group: group() })?;
         if !settings.consume_broadcast_enable && consumer_group.message_model == MessageModel::Broadcasting {
-            return Err(Error::BroadcastForbidden { group: group.to_owned() });
+            return Err(Error::BroadcastForbidden { group: group() });
         }
-        let (topic, group) = (|| header.topic.to_owned(), || group.to_owned());
         let subscription = match consumer_group.subscription_of(client.connection, header.topic, header.sub_version) {
             PullSubscription::Known(subscription) => subscription,
             PullSubscription::Absent => return Err(Error::SubscriptionNotExist { group: group(), topic: topic() }),
             PullSubscription::Unknown { may_be_sql } => {
-                let member = consumer_group.members.get(&client.connection);
                 // A relay opens with an old heartbeat, which is no sign that a newer one is in transit.
-                let within_grace_period =
-                    member.filter(|_| !self.clients.consumers.is_relayed(client.connection)).is_some_and(|it| {
-                        self.context.time.steady.since(it.last_heartbeat.steady) < HEARTBEAT_GRACE_MILLIS
-                    });
-                // Clients filter by tag again but do not evaluate SQL92, so an SQL92 pull is never served unfiltered.
-                let is_sql = is_sql_enabled && !filter::is_tag_type(Some(expression_type));
-                // The client would also drop the messages of other members.
-                let is_disputed = self.consumer_state.group_filters.is_disputed(header.consumer_group);
-                if within_grace_period || is_sql || may_be_sql || is_disputed {
+                let member = consumer_group.members.get(&client.connection);
+                let member = member.filter(|_| !consumers.is_relayed(client.connection));
+                let now = self.context.time.steady;
+                if member.is_some_and(|it| now.since(it.last_heartbeat.steady) < HEARTBEAT_GRACE_MILLIS) {
                     return Err(Error::SubscriptionNotLatest { group: group(), topic: topic() });
                 }
-                // This call only rejects an expression type that is unknown or disabled.
-                self.consumer_state.filters.get_or_parse_filter(is_sql_enabled, expression_type, "")?;
-                return Ok(Subscription { tags: TagFilter::All, sql: None, sharing: Sharing::UnknownFilter });
+                return self.leave_to_client(client, header, pair, may_be_sql);
             }
         };
         let filter = self.consumer_state.filters.get_or_parse_filter(
-            is_sql_enabled,
+            self.context.config.requests.property_filter,
             &subscription.expression_type,
             &subscription.sub_string,
         );
@@ -122,7 +158,27 @@ impl PullHandler<'_> {
             error => error,
         })?;
         let tags = if sql.is_some() { TagFilter::All } else { tag_filter_of(subscription) };
-        Ok(Subscription { tags, sql, sharing: self.sharing_of(header, expression_of(subscription)) })
+        Ok((tags, sql, Source::Heartbeat(expression_of(subscription))))
+    }
+
+    /// Serves a pull whose filter is unknown without one, or refuses it until its consumer's heartbeat. Clients filter
+    /// by tag again, but they do not evaluate SQL92, and they would drop the messages of other members.
+    fn leave_to_client(
+        &mut self,
+        client: &Client,
+        header: &PullRequest<'_>,
+        pair: &TopicGroup,
+        may_be_sql: bool,
+    ) -> Result<Filters<'static>, Error> {
+        let is_sql_enabled = self.context.config.requests.property_filter;
+        let kind = header.expression_type.unwrap_or_default();
+        let is_sql = is_sql_enabled && !filter::is_tag_type(Some(kind));
+        if is_sql || may_be_sql || self.consumer_state.group_filters.may_disagree(pair, client.connection) {
+            return Err(Error::SubscriptionNotLatest { group: pair.group.to_string(), topic: pair.topic.to_string() });
+        }
+        // This call only rejects an expression type that is unknown or disabled.
+        self.consumer_state.filters.get_or_parse_filter(is_sql_enabled, kind, "")?;
+        Ok((TagFilter::All, None, Source::Unknown))
     }
 }
 

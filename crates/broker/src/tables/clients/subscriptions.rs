@@ -22,7 +22,7 @@ const EARLIER_LISTS_MAX: usize = 16;
 
 /// The version in a pull that does not identify its subscription. Go's push consumer always sends it, together with the
 /// expression type TAG, even if it filters by SQL92.
-const NO_VERSION: i64 = 0;
+pub(crate) const NO_VERSION: i64 = 0;
 
 /// The subscriptions that one heartbeat lists for a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,24 +1,23 @@
 //! The filters that the consumers of each group use. They differ during a rollout, while the group shares its offsets.
 //!
-//! Invariant: no read moves a group past a message that only another *live* filter of the group selects. A pop stops at
-//! it (`features/pop/stops.rs`), and a pull stops or copies it to the retry topic (`handlers/pull/diversion.rs`).
+//! Invariant: no read moves a group past a message that only another filter of the group selects. A pop stops at it
+//! (`features/pop/stops.rs`), and a pull stops or copies it to the retry topic (`handlers/pull/diversion.rs`).
 //!
-//! - A filter is live while a connected consumer has it, by its heartbeat or by its latest pop. A gRPC consumer changes
-//!   its filter without a heartbeat.
-//! - Java's Proxy pops for all its consumers over one connection, and sends no heartbeats. A filter that another one
-//!   *displaces* on such a connection therefore stays live for a heartbeat timeout after its last pop.
-//! - A group is *disputed* while a topic has several live filters. These filters are *kept* for a heartbeat timeout
-//!   after that. A filter that is only kept has *departed*. Its messages are still diverted and its pull retries
-//!   are not skipped, so that they outlast the restart of their only subscriber. It stops no pop or ordered pull.
-//! - The master saves the kept filters (`saved_filters.rs`). For a slave they are *awaited*: they are live although
-//!   their consumers have not connected yet. That ends a heartbeat timeout after it becomes master or loses its master.
+//! - A consumer has the filter that it has stated last, in a pull, a pop or a changed heartbeat. Many consumers send no
+//!   heartbeat with their filter, and a gRPC consumer changes it without one.
+//! - A group is *disputed* while a topic has several filters. Each of them is then *kept* for a heartbeat timeout after
+//!   its last consumer, which may be restarting. A group that agrees keeps nothing, and so never waits.
+//! - Java's Proxy reads for all its consumers over one connection, and sends no heartbeats. A filter that another one
+//!   *displaces* on such a connection is therefore kept too.
+//! - The master saves the kept filters (`saved_filters.rs`). For a slave they are *awaited*: they count although their
+//!   consumers have not connected yet. That ends a heartbeat timeout after it becomes master or loses its master.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mqcontainer_protocol::body::heartbeat::{ConsumeType, MessageModel, SubscriptionData};
 use mqcontainer_protocol::codes::language;
-use mqcontainer_protocol::ids::Moment;
+use mqcontainer_protocol::ids::{Moment, QueueId};
 use mqcontainer_protocol::topic_name;
 use mqcontainer_remoting::ConnectionId;
 
@@ -33,31 +32,21 @@ pub(crate) const RECHECK_MILLIS: i64 = 1_000;
 /// While a group has more filters than this for a topic, a filter is not kept after its last consumer.
 const KEPT_FILTERS_MAX: usize = 64;
 
-/// The memory for the filters of pops. Beyond it, only heartbeats report further filters.
-const POP_BYTES_MAX: usize = 64 << 20;
-const BYTES_PER_POP: usize = 256;
+/// The memory for the filters of requests and for former ones. Beyond it, only heartbeats report further filters.
+const STATEMENT_BYTES_MAX: usize = 64 << 20;
+const BYTES_PER_STATEMENT: usize = 256;
 
 #[derive(Debug)]
 struct FilterUse {
     selector: Arc<Selector>,
     consumers: BTreeSet<ConnectionId>,
     kept_until: Option<Moment>,
-    /// When the filter ceases to be live as a displaced one.
-    displaced_until: Option<Moment>,
     is_awaited: bool,
 }
 
 impl FilterUse {
-    fn may_have_unknown_consumers(&self) -> bool {
-        self.is_awaited || self.displaced_until.is_some()
-    }
-
-    fn is_live(&self) -> bool {
-        self.may_have_unknown_consumers() || !self.consumers.is_empty()
-    }
-
     fn is_kept(&self) -> bool {
-        self.may_have_unknown_consumers() || self.kept_until.is_some()
+        self.is_awaited || self.kept_until.is_some()
     }
 }
 
@@ -77,13 +66,7 @@ impl TopicFilters {
     fn entry(&mut self, selector: Arc<Selector>) -> &mut FilterUse {
         let index = self.0.iter().position(|it| it.selector == selector).unwrap_or_else(|| {
             self.0.reserve_exact(1);
-            self.0.push(FilterUse {
-                selector,
-                consumers: BTreeSet::new(),
-                kept_until: None,
-                displaced_until: None,
-                is_awaited: false,
-            });
+            self.0.push(FilterUse { selector, consumers: BTreeSet::new(), kept_until: None, is_awaited: false });
             self.0.len() - 1
         });
         &mut self.0[index]
@@ -91,23 +74,24 @@ impl TopicFilters {
 
     fn remove(&mut self, connection: ConnectionId) {
         let may_keep = self.0.len() <= KEPT_FILTERS_MAX;
-        self.0.retain_mut(|it| !it.consumers.remove(&connection) || it.is_live() || may_keep && it.is_kept());
+        self.0.retain_mut(|it| {
+            !it.consumers.remove(&connection) || !it.consumers.is_empty() || it.is_awaited || may_keep && it.is_kept()
+        });
     }
 
-    /// Lets the filter of `connection` stay live until `until`, if `next` is about to replace it.
+    /// Keeps the filter of `connection` until `until`, if `next` is about to replace it.
     fn displace(&mut self, connection: ConnectionId, next: &Selector, until: Moment) {
-        if self.0.len() <= KEPT_FILTERS_MAX
-            && let Some(current) = self.0.iter_mut().find(|it| it.consumers.contains(&connection))
+        if let Some(current) = self.0.iter_mut().find(|it| it.consumers.contains(&connection))
             && *current.selector != *next
         {
-            current.displaced_until = current.displaced_until.max(Some(until));
+            current.kept_until = current.kept_until.max(Some(until));
         }
     }
 
     /// Keeps the filters in use if they differ. Returns whether one was not kept before.
     fn keep_if_disputed(&mut self, now: Moment) -> bool {
         let mut has_changed = false;
-        if self.0.iter().filter(|it| it.is_live()).count() > 1 {
+        if self.0.len() > 1 {
             for filter in self.0.iter_mut().filter(|it| !it.consumers.is_empty()) {
                 has_changed |= filter.kept_until.replace(now.plus(HEARTBEAT_TIMEOUT_MILLIS)).is_none();
             }
@@ -116,15 +100,12 @@ impl TopicFilters {
     }
 
     fn expire(&mut self, now: Moment, stops_awaiting: bool) {
-        for filter in &mut self.0 {
-            filter.is_awaited &= !stops_awaiting;
-            filter.displaced_until.take_if(|until| *until <= now);
-        }
-        self.keep_if_disputed(now);
         self.0.retain_mut(|it| {
+            it.is_awaited &= !stops_awaiting;
             it.kept_until.take_if(|until| *until <= now);
-            it.is_live() || it.is_kept()
+            !it.consumers.is_empty() || it.is_kept()
         });
+        self.keep_if_disputed(now);
         if let [only] = &mut self.0[..]
             && !only.consumers.is_empty()
         {
@@ -135,10 +116,24 @@ impl TopicFilters {
 
 type FiltersByTopic = BTreeMap<Arc<str>, TopicFilters>;
 
+/// The last request in which a connection has stated a filter.
 #[derive(Debug)]
-struct LastPop {
+struct Statement {
     at: Moment,
+    /// The queue of a pull, which only one consumer reads at a time.
+    queue: Option<QueueId>,
     bytes: usize,
+}
+
+/// The filter of a group's last consumer of a topic, which has disconnected.
+#[derive(Debug)]
+struct FormerFilter {
+    at: Moment,
+    selector: Arc<Selector>,
+}
+
+fn statement_bytes(selector: &Selector) -> usize {
+    BYTES_PER_STATEMENT + selector.expression().bytes()
 }
 
 /// The filters of all groups that share their offsets.
@@ -147,8 +142,10 @@ pub(crate) struct GroupFilters {
     groups: BTreeMap<Arc<str>, FiltersByTopic>,
     /// The subscriptions of each member's last heartbeat.
     heartbeats: BTreeMap<(ConnectionId, Arc<str>), Arc<Subscriptions>>,
-    pops: BTreeMap<(ConnectionId, TopicGroup), LastPop>,
-    pop_bytes: usize,
+    statements: BTreeMap<(ConnectionId, TopicGroup), Statement>,
+    /// These hold up no read, but may belong to a consumer that pulls again before its next heartbeat.
+    former: BTreeMap<TopicGroup, FormerFilter>,
+    statement_bytes: usize,
     /// The groups that have kept filters.
     disputed: BTreeSet<Arc<str>>,
     /// The groups whose kept filters may differ from the saved ones.
@@ -188,9 +185,9 @@ impl GroupFilters {
         let key = (connection, Arc::clone(&group));
         let Some(member) = sharing.and_then(|it| it.consumption.get(&connection)) else {
             for topic in self.heartbeats.remove(&key).unwrap_or_default().keys() {
-                self.remove(&group, topic, connection);
+                self.remove(now, &group, topic, connection);
             }
-            return self.forget_pops(connection, |pair| pair.group == group);
+            return self.forget_statements(now, connection, |pair| pair.group == group);
         };
         // A DefaultMQPullConsumer lists its topics with `*`, whatever its pulls select. Java's differs from a lite pull
         // consumer by the version 0, and the C++ client has no lite pull consumer.
@@ -206,14 +203,14 @@ impl GroupFilters {
         if previous == *listed {
             return;
         }
-        for topic in previous.values().filter(is_stated).map(|subscription| &subscription.topic) {
-            if listed.get(topic).filter(is_stated).is_none() {
-                self.remove(&group, topic, connection);
+        for (topic, earlier) in previous.iter() {
+            if listed.get(topic).is_none_or(|current| is_stated(&earlier) && !is_stated(&current)) {
+                self.remove(now, &group, topic, connection);
             }
         }
         for subscription in listed.values().filter(is_stated) {
             let (topic, expression) = (&subscription.topic, expression_of(subscription));
-            // Only a changed heartbeat is newer than a pop. A Proxy repeats the filter with which its client started.
+            // Only a changed heartbeat is newer than a request. A Proxy repeats its client's first filter.
             let is_news = match previous.get(topic).filter(is_stated) {
                 Some(earlier) => expression_of(earlier) != expression,
                 None => self.topic(&group, topic).is_none_or(|filters| filters.selector_of(connection).is_none()),
@@ -225,20 +222,30 @@ impl GroupFilters {
         }
     }
 
-    /// Records the filter of a pop, and returns it. Whoever pops moves the group, and so counts as a member.
-    pub(crate) fn on_pop(
+    /// Records the filter that a pop or a pull states, and returns it. Whoever reads moves the group, and so counts as a
+    /// member. `queue` is that of a pull.
+    pub(crate) fn on_request(
         &mut self,
         now: Moment,
         pair: &TopicGroup,
         connection: ConnectionId,
+        queue: Option<QueueId>,
         expression: Expression<'_>,
     ) -> Arc<Selector> {
+        let key = (connection, pair.clone());
+        if let Some(selector) = self.unchanged(pair, connection, expression)
+            && let Some(statement) = self.statements.get_mut(&key)
+        {
+            (statement.at, statement.queue) = (now, queue);
+            return selector;
+        }
         let selector = self.selector(&pair.group, &pair.topic, expression);
-        let (key, bytes) = ((connection, pair.clone()), BYTES_PER_POP + expression.bytes());
-        let total = self.pop_bytes - self.pops.get(&key).map_or(0, |earlier| earlier.bytes) + bytes;
-        if total <= POP_BYTES_MAX {
-            self.pop_bytes = total;
-            if let Some(earlier) = self.pops.insert(key, LastPop { at: now, bytes })
+        let bytes = statement_bytes(&selector);
+        let total = self.statement_bytes - self.statements.get(&key).map_or(0, |earlier| earlier.bytes) + bytes;
+        if total <= STATEMENT_BYTES_MAX {
+            self.statement_bytes = total;
+            if let Some(earlier) = self.statements.insert(key, Statement { at: now, queue, bytes })
+                && (queue.is_none() || earlier.queue != queue)
                 && !self.heartbeats.contains_key(&(connection, Arc::clone(&pair.group)))
                 && let Some(filters) = self.groups.get_mut(&pair.group).and_then(|it| it.get_mut(&pair.topic))
             {
@@ -249,8 +256,25 @@ impl GroupFilters {
         selector
     }
 
-    pub(crate) fn on_connection_closed(&mut self, connection: ConnectionId) {
-        self.forget_pops(connection, |_| true);
+    /// Like [`GroupFilters::on_request`], for a pull that refers to the filter of a heartbeat.
+    pub(crate) fn on_pull_by_heartbeat(
+        &mut self,
+        now: Moment,
+        pair: &TopicGroup,
+        connection: ConnectionId,
+        expression: Expression<'_>,
+    ) -> Arc<Selector> {
+        self.unchanged(pair, connection, expression).unwrap_or_else(|| {
+            let selector = self.selector(&pair.group, &pair.topic, expression);
+            if self.is_listed(pair, connection) {
+                self.set(now, &pair.group, &pair.topic, connection, Arc::clone(&selector));
+            }
+            selector
+        })
+    }
+
+    pub(crate) fn on_connection_closed(&mut self, now: Moment, connection: ConnectionId) {
+        self.forget_statements(now, connection, |_| true);
     }
 
     /// Returns the selector for an expression, without an allocation if a member has that filter.
@@ -263,43 +287,48 @@ impl GroupFilters {
         self.disputed.contains(group)
     }
 
+    /// Returns whether the consumer on `connection`, whose filter is unknown, may drop what another member wants.
+    pub(crate) fn may_disagree(&self, pair: &TopicGroup, connection: ConnectionId) -> bool {
+        let differs_from = |former: &FormerFilter| {
+            self.topic(&pair.group, &pair.topic).is_some_and(|filters| {
+                filters.selector_of(connection).is_none() && filters.0.iter().any(|it| it.selector != former.selector)
+            })
+        };
+        self.is_disputed(&pair.group) || self.former.get(pair).is_some_and(differs_from)
+    }
+
+    /// Returns whether a current or former consumer of the topic filters by SQL92.
+    pub(crate) fn uses_sql(&self, pair: &TopicGroup) -> bool {
+        let current = self.topic(&pair.group, &pair.topic).into_iter().flat_map(|filters| &filters.0);
+        let former = self.former.get(pair).map(|former| &former.selector);
+        current.map(|it| &it.selector).chain(former).any(|selector| selector.is_sql())
+    }
+
+    /// Returns whether a consumer of the group is known only by its requests.
+    pub(crate) fn has_consumers_without_heartbeats(&self, group: &Arc<str>) -> bool {
+        let filters = self.groups.get(group).into_iter().flat_map(BTreeMap::values).flat_map(|filters| &filters.0);
+        let mut connections = filters.flat_map(|it| &it.consumers);
+        connections.any(|connection| !self.heartbeats.contains_key(&(*connection, Arc::clone(group))))
+    }
+
     /// Returns when this broker began to wait for members of the group, if it still does.
     pub(crate) fn awaits_members_since(&self, group: &str) -> Option<Moment> {
         let mut filters = self.groups.get(group)?.values().flat_map(|filters| &filters.0);
         self.loaded.filter(|_| filters.any(|it| it.is_awaited)).map(|loaded| loaded.at)
     }
 
-    /// Returns the filters for a read with the filter `own`, or `None` if no other one is live. The filter that
-    /// `ignored` has stated earlier does not count.
-    pub(crate) fn for_read(
-        &self,
-        group: &str,
-        topic: &str,
-        own: &Arc<Selector>,
-        ignored: Option<ConnectionId>,
-    ) -> Option<ReadFilters> {
-        let has_other_consumer = |it: &FilterUse| {
-            it.may_have_unknown_consumers() || it.consumers.iter().any(|connection| Some(*connection) != ignored)
-        };
-        let others = other_filters(self.groups.get(group)?, topic, Some(own), has_other_consumer);
+    /// Returns the filters for a read with the filter `own`, or `None` if the group has no other one.
+    pub(crate) fn for_read(&self, group: &str, topic: &str, own: &Arc<Selector>) -> Option<ReadFilters> {
+        let others = other_filters(self.groups.get(group)?, topic, Some(own));
         (!others.is_empty()).then(|| ReadFilters { own: Some(Arc::clone(own)), others })
     }
 
-    /// Returns the filters other than `own` that are kept but no longer live, if there are any.
-    pub(crate) fn departed(&self, group: &str, topic: &str, own: &Arc<Selector>) -> Option<ReadFilters> {
-        if !self.is_disputed(group) {
-            return None;
-        }
-        let others = other_filters(self.groups.get(group)?, topic, Some(own), |it| !it.is_live());
-        (!others.is_empty()).then_some(ReadFilters { own: None, others })
-    }
-
-    /// Returns the filters for a pull of the group's retry topic, by original topic. They include the kept ones.
+    /// Returns the filters for a pull of the group's retry topic, by original topic.
     pub(crate) fn for_retries(&self, group: &str, connection: ConnectionId) -> BTreeMap<Arc<str>, ReadFilters> {
         let Some(topics) = self.groups.get(group) else { return BTreeMap::new() };
         let for_topic = |(topic, filters): (&Arc<str>, &TopicFilters)| {
             let own = filters.selector_of(connection);
-            (Arc::clone(topic), ReadFilters { own: own.cloned(), others: other_filters(topics, topic, own, |_| true) })
+            (Arc::clone(topic), ReadFilters { own: own.cloned(), others: other_filters(topics, topic, own) })
         };
         topics.iter().map(for_topic).collect()
     }
@@ -316,9 +345,7 @@ impl GroupFilters {
             for (topic, selectors) in by_topic {
                 let filters = topics.entry(topic.into()).or_default();
                 for selector in selectors {
-                    let filter = filters.entry(Arc::new(selector));
-                    filter.is_awaited = true;
-                    filter.kept_until = Some(loaded.at.plus(HEARTBEAT_TIMEOUT_MILLIS));
+                    filters.entry(Arc::new(selector)).is_awaited = true;
                 }
                 filters.keep_if_disputed(loaded.at);
             }
@@ -344,10 +371,12 @@ impl GroupFilters {
     /// Drops the filters of which nothing has been heard for a heartbeat timeout.
     pub(crate) fn expire(&mut self, now: Moment) {
         let has_passed = |time: Moment| now.since(time) >= HEARTBEAT_TIMEOUT_MILLIS;
-        let idle: Vec<_> = self.pops.iter().filter(|(_, pop)| has_passed(pop.at)).map(|(key, _)| key.clone()).collect();
-        for (connection, pair) in idle {
-            self.forget_pop(connection, pair);
+        let idle = self.statements.iter().filter(|(_, statement)| has_passed(statement.at));
+        for (connection, pair) in idle.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.forget_statement(now, connection, pair);
         }
+        let expired = self.former.extract_if(.., |_, former| has_passed(former.at));
+        self.statement_bytes -= expired.map(|(_, former)| statement_bytes(&former.selector)).sum::<usize>();
         let stops_awaiting = self.loaded.is_some_and(|loaded| loaded.role != Role::Standby && has_passed(loaded.at));
         self.unsaved.extend(self.disputed.iter().cloned());
         self.disputed.retain(|group| {
@@ -368,6 +397,23 @@ impl GroupFilters {
         self.groups.get(group)?.get(topic)
     }
 
+    /// Returns the filter of `connection` if it is still `expression`.
+    fn unchanged(
+        &self,
+        pair: &TopicGroup,
+        connection: ConnectionId,
+        expression: Expression<'_>,
+    ) -> Option<Arc<Selector>> {
+        let selector = self.topic(&pair.group, &pair.topic)?.selector_of(connection)?;
+        (selector.expression() == expression).then(|| Arc::clone(selector))
+    }
+
+    /// Returns whether the heartbeats of `connection` list the topic.
+    fn is_listed(&self, pair: &TopicGroup, connection: ConnectionId) -> bool {
+        let listed = self.heartbeats.get(&(connection, Arc::clone(&pair.group)));
+        listed.is_some_and(|listed| listed.contains_key(&*pair.topic))
+    }
+
     fn set(&mut self, now: Moment, group: &Arc<str>, topic: &str, connection: ConnectionId, selector: Arc<Selector>) {
         if self.topic(group, topic).and_then(|filters| filters.selector_of(connection)) == Some(&selector) {
             return;
@@ -381,43 +427,46 @@ impl GroupFilters {
         }
     }
 
-    fn remove(&mut self, group: &str, topic: &str, connection: ConnectionId) {
+    fn remove(&mut self, now: Moment, group: &Arc<str>, topic: &str, connection: ConnectionId) {
         let Some(topics) = self.groups.get_mut(group) else { return };
         let Some(filters) = topics.get_mut(topic) else { return };
+        let Some(selector) = filters.selector_of(connection).cloned() else { return };
         filters.remove(connection);
-        if filters.0.is_empty() {
-            topics.remove(topic);
+        if !filters.0.is_empty() {
+            return;
         }
+        topics.remove(topic);
         if topics.is_empty() {
             self.groups.remove(group);
         }
+        let bytes = statement_bytes(&selector);
+        if self.statement_bytes + bytes <= STATEMENT_BYTES_MAX {
+            let pair = TopicGroup { topic: topic.into(), group: Arc::clone(group) };
+            let earlier = self.former.insert(pair, FormerFilter { at: now, selector });
+            self.statement_bytes += bytes;
+            self.statement_bytes -= earlier.map_or(0, |earlier| statement_bytes(&earlier.selector));
+        }
     }
 
-    fn forget_pops(&mut self, connection: ConnectionId, is_selected: impl Fn(&TopicGroup) -> bool) {
+    fn forget_statements(&mut self, now: Moment, connection: ConnectionId, is_selected: impl Fn(&TopicGroup) -> bool) {
         let first = (connection, TopicGroup { topic: Arc::default(), group: Arc::default() });
-        let keys = self.pops.range(first..).map(|(key, _)| key).take_while(|(other, _)| *other == connection);
+        let keys = self.statements.range(first..).map(|(key, _)| key).take_while(|(other, _)| *other == connection);
         let pairs: Vec<TopicGroup> = keys.map(|(_, pair)| pair.clone()).filter(is_selected).collect();
         for pair in pairs {
-            self.forget_pop(connection, pair);
+            self.forget_statement(now, connection, pair);
         }
     }
 
     /// The filter stays in use if the consumer's heartbeats list the topic.
-    fn forget_pop(&mut self, connection: ConnectionId, pair: TopicGroup) {
-        let listed = self.heartbeats.get(&(connection, Arc::clone(&pair.group)));
-        if listed.is_none_or(|listed| !listed.contains_key(&*pair.topic)) {
-            self.remove(&pair.group, &pair.topic, connection);
+    fn forget_statement(&mut self, now: Moment, connection: ConnectionId, pair: TopicGroup) {
+        if !self.is_listed(&pair, connection) {
+            self.remove(now, &pair.group, &pair.topic, connection);
         }
-        self.pop_bytes -= self.pops.remove(&(connection, pair)).map_or(0, |pop| pop.bytes);
+        self.statement_bytes -= self.statements.remove(&(connection, pair)).map_or(0, |statement| statement.bytes);
     }
 }
 
-fn other_filters(
-    topics: &FiltersByTopic,
-    topic: &str,
-    own: Option<&Arc<Selector>>,
-    counts: impl Fn(&FilterUse) -> bool,
-) -> Vec<Arc<Selector>> {
+fn other_filters(topics: &FiltersByTopic, topic: &str, own: Option<&Arc<Selector>>) -> Vec<Arc<Selector>> {
     let filters = [topic, ANY_TOPIC].into_iter().filter_map(|topic| topics.get(topic)).flat_map(|filters| &filters.0);
-    filters.filter(|it| Some(&it.selector) != own && counts(it)).map(|it| Arc::clone(&it.selector)).collect()
+    filters.filter(|it| Some(&it.selector) != own).map(|it| Arc::clone(&it.selector)).collect()
 }

@@ -64,6 +64,10 @@ impl Selector {
         Expression { is_sql: self.is_sql, text: &self.text }
     }
 
+    pub(crate) fn is_sql(&self) -> bool {
+        self.is_sql
+    }
+
     fn parsed(&self) -> &Parsed {
         self.parsed.get_or_init(|| {
             if self.is_sql {

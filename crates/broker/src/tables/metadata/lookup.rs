@@ -9,7 +9,7 @@ use mqcontainer_protocol::topic_name;
 
 use super::Metadata;
 use super::groups::is_expiring;
-use super::topics::TOPICS_MAX;
+use super::topics::{TOPICS_MAX, Topics};
 use crate::basics::context::BrokerContext;
 use crate::basics::error::Error;
 
@@ -149,6 +149,28 @@ impl Metadata {
         name: &str,
     ) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
         self.groups.find_or_default(name, may_create_group(context, name))
+    }
+
+    /// Creates the retry topic of a group if it is missing, unless that has to wait for a later call.
+    pub(crate) fn create_retry_topic(
+        &mut self,
+        context: &BrokerContext,
+        group: &str,
+        queue_count: i32,
+        is_ordered: impl FnOnce(&Topics) -> bool,
+        sys_flag: i32,
+    ) {
+        let retry_topic = topic_name::retry_topic(group);
+        let may_create = self.topics.get(&retry_topic).is_none()
+            && !context.is_slave()
+            && context.memory_shortage.is_none()
+            && !self.uncommitted.is_full()
+            && !self.is_being_deleted(context, &retry_topic);
+        // A `%LMQ%` group gets no retry topic if its name contains characters that are illegal in a topic name.
+        if may_create && (!context.serves_lmq_group(group) || topic_name::check_group(group).is_ok()) {
+            let is_ordered = is_ordered(&self.topics);
+            self.topics.get_or_create(context.time.wall, &retry_topic, queue_count, is_ordered, sys_flag);
+        }
     }
 
     /// Returns the dead letter topic of a group, creating it if it is missing.

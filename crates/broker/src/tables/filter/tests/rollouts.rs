@@ -2,6 +2,8 @@
 
 use mqcontainer_protocol::codes::{language, request, response};
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::delivery_limit::INSPECTION_FIELD;
+use mqcontainer_protocol::headers::pull::FILTER_UNKNOWN_FIELD;
 use mqcontainer_protocol::java_hash::string_hash;
 use mqcontainer_protocol::record::{BodyCrc, records};
 use mqcontainer_remoting::ConnectionId;
@@ -15,6 +17,11 @@ use crate::testing::messages::{advance_seconds, bodies, broker_with_topic, messa
 use crate::testing::{TestBroker, command};
 
 const RETRIES: &str = "%RETRY%g";
+const OTHER_QUEUE: &[(&str, &str)] = &[("queueId", "1")];
+const NO_REDELIVERY: &[(&str, &str)] = &[("invisibleTime", "900000")];
+/// The pull of a Go push consumer whose Proxy has no heartbeat of it yet.
+const UNKNOWN_FILTER: &[(&str, &str)] =
+    &[("subscription", "*"), ("expressionType", "TAG"), (FILTER_UNKNOWN_FIELD, "true")];
 
 /// A consumer, whose client id and connection are both `id`.
 #[derive(Clone, Copy)]
@@ -61,11 +68,31 @@ impl Member {
     }
 
     fn start_pull(self, broker: &mut TestBroker, topic: &str, from: i64, sys_flag: &str) -> RequestId {
+        self.start_pull_with(broker, topic, from, &[("sysFlag", sys_flag)])
+    }
+
+    fn start_pull_with(self, broker: &mut TestBroker, topic: &str, from: i64, fields: &[(&str, &str)]) -> RequestId {
         let queue = [("consumerGroup", "g"), ("topic", topic), ("queueId", "0"), ("queueOffset", &from.to_string())];
         let limits = [("maxMsgNums", "32"), ("suspendTimeoutMillis", "15000"), ("commitOffset", "0")];
-        let filter = [("sysFlag", sys_flag), ("subVersion", "0"), ("subscription", self.filter)];
+        let filter = [("sysFlag", "4"), ("subVersion", "0"), ("subscription", self.filter)];
         let kind = [("expressionType", if topic == RETRIES { "TAG" } else { self.kind })];
-        broker.send_from(self.id, command(request::PULL_MESSAGE, &[&queue[..], &limits, &filter, &kind].concat(), ""))
+        let fields = [&queue[..], &limits, &filter, &kind, fields].concat();
+        broker.send_from(self.id, command(request::PULL_MESSAGE, &fields, ""))
+    }
+
+    /// Pulls from the start of `t` with the filter in the request.
+    fn pull_stating(self, broker: &mut TestBroker, fields: &[(&str, &str)]) -> String {
+        let id = self.start_pull_with(broker, "t", 0, fields);
+        pulled(broker, id).expect("the broker responds at once")
+    }
+
+    /// Sends the heartbeat of a pull consumer, which lists these topics with a placeholder instead of its filter.
+    fn join_listing(self, broker: &mut TestBroker, topics: &[&str]) {
+        let listed =
+            Vec::from_iter(topics.iter().map(|topic| json!({ "topic": topic, "subString": "*", "subVersion": 0 })));
+        let group = json!({ "groupName": "g", "consumeType": "CONSUME_ACTIVELY", "subscriptionDataSet": listed });
+        let heartbeat = json!({ "clientID": self.id.to_string(), "consumerDataSet": [group] });
+        assert_eq!(self.call(broker, command(request::HEART_BEAT, &[], heartbeat.to_string())).code, 0);
     }
 
     fn pull(self, broker: &mut TestBroker, topic: &str, from: i64) -> String {
@@ -115,6 +142,12 @@ fn start(members: &[Member], tags: &str) -> TestBroker {
     members.iter().for_each(|member| member.join(&mut broker));
     send_tags(&mut broker, tags);
     broker
+}
+
+fn lock_queue(broker: &mut TestBroker) {
+    let queue = json!({ "topic": "t", "brokerName": "b", "queueId": 0 });
+    let body = json!({ "consumerGroup": "g", "clientId": "2", "mqSet": [queue] });
+    assert_eq!(broker.call(request::LOCK_BATCH_MQ, &[], &body.to_string()).code, 0);
 }
 
 fn has_saved_filters(broker: &TestBroker) -> bool {
@@ -200,12 +233,20 @@ fn a_member_that_restarts_during_a_rollout_misses_nothing() {
 }
 
 #[test]
-fn a_diverted_message_is_skipped_once_the_group_has_dropped_its_tag() {
+fn a_copy_becomes_a_dead_letter_once_the_group_has_dropped_its_tag() {
     let mut broker = start(&[OLD, NEW], "refunded");
     assert_eq!(OLD.pull(&mut broker, "t", 0), ">1");
+    assert_eq!(OLD.pull(&mut broker, RETRIES, 0), ">1");
     NEW.leave(&mut broker);
     OLD.stay(&mut broker, 140);
-    assert_eq!(OLD.pull(&mut broker, RETRIES, 0), ">1");
+    // A dead letter is not out of order.
+    lock_queue(&mut broker);
+    assert_eq!(OLD.pull(&mut broker, RETRIES, 1), ">2");
+    let [letter] = &messages(&broker, "%DLQ%g")[..] else { panic!("expected one dead letter") };
+    assert_eq!((&letter.body[..], letter.reconsume_times), (&b"refunded"[..], 0));
+    assert_eq!(["RETRY_TOPIC", "DELAY", "DIVERTED"].map(|name| property(letter, name)), [Some("t"), None, None]);
+    advance_seconds(&mut broker, 20);
+    assert_eq!(OLD.pull(&mut broker, RETRIES, 2), ">2");
 }
 
 #[test]
@@ -227,13 +268,10 @@ fn the_retry_of_a_new_member_waits_for_a_subscriber_but_is_never_skipped() {
 
 #[test]
 fn a_pull_stops_if_a_copy_would_be_out_of_order_unread_or_refused() {
-    let obstacles: [fn(&mut TestBroker); 3] = [
-        |broker| {
-            let queue = json!({ "topic": "t", "brokerName": "b", "queueId": 0 });
-            let body = json!({ "consumerGroup": "g", "clientId": "2", "mqSet": [queue] });
-            assert_eq!(broker.call(request::LOCK_BATCH_MQ, &[], &body.to_string()).code, 0);
-        },
+    let obstacles: [fn(&mut TestBroker); 4] = [
+        lock_queue,
         |broker| Member { reads_retries: false, ..NEW }.join(broker),
+        |broker| assert_eq!(Member { id: 4, ..NEW }.pull_stating(broker, OTHER_QUEUE), ">0"),
         |broker| update_topic(broker, RETRIES, &[("perm", "4")]),
     ];
     for prepare in obstacles {
@@ -242,11 +280,144 @@ fn a_pull_stops_if_a_copy_would_be_out_of_order_unread_or_refused() {
         assert_eq!(OLD.pull(&mut broker, "t", 0), "paid>2");
         assert_eq!(OLD.pull(&mut broker, "t", 2), ">2");
         assert_eq!(bodies(&broker, RETRIES), "");
-        let id = OLD.start_pull(&mut broker, "t", 2, "2");
-        NEW.leave(&mut broker);
-        broker.advance_millis(1_000);
-        assert_eq!(pulled(&mut broker, id).unwrap(), "paid>4");
     }
+}
+
+#[test]
+fn an_ordered_or_lite_pull_waits_for_a_restart_but_not_for_a_dropped_tag() {
+    for is_ordered in [true, false] {
+        let [old, new] = [OLD, NEW].map(|member| Member { reads_retries: is_ordered, ..member });
+        let mut broker = start(&[old, new], "");
+        new.leave(&mut broker);
+        send_tags(&mut broker, "refunded paid");
+        for (seconds, expected) in [(0, ">0"), (100, ">0"), (40, "paid>2")] {
+            old.stay(&mut broker, seconds);
+            if is_ordered {
+                lock_queue(&mut broker);
+            }
+            assert_eq!(old.pull(&mut broker, "t", 0), expected, "after another {seconds} s");
+        }
+        assert_eq!((bodies(&broker, RETRIES).as_str(), has_saved_filters(&broker)), ("", false));
+    }
+}
+
+#[test]
+fn a_pop_waits_for_a_restart_but_not_for_a_dropped_tag() {
+    for order in ["false", "true"] {
+        let fields = [("order", order), ("pollTime", "60000")];
+        let mut broker = start(&[OLD, NEW], "");
+        NEW.leave(&mut broker);
+        send_tags(&mut broker, "refunded");
+        OLD.stay(&mut broker, 100);
+        assert_eq!(OLD.pop(&mut broker, &fields[..1]), "");
+        let restarted = Member { id: 4, ..NEW };
+        assert_eq!(restarted.pop(&mut broker, &fields[..1]), "refunded");
+
+        let mut broker = start(&[OLD, NEW], "refunded paid");
+        NEW.leave(&mut broker);
+        OLD.stay(&mut broker, 100);
+        let id = OLD.start_pop(&mut broker, &fields);
+        assert_eq!(popped(&mut broker, id), None);
+        OLD.stay(&mut broker, 40);
+        assert_eq!(popped(&mut broker, id).unwrap(), "paid");
+    }
+}
+
+#[test]
+fn a_group_that_has_never_disagreed_does_not_wait_for_a_former_filter() {
+    let mut broker = start(&[NEW], "refunded paid");
+    NEW.leave(&mut broker);
+    OLD.join(&mut broker);
+    assert_eq!(OLD.pull(&mut broker, "t", 0), "paid>2");
+    assert_eq!((bodies(&broker, RETRIES).as_str(), has_saved_filters(&broker)), ("", false));
+}
+
+#[test]
+fn a_pull_states_a_filter_that_no_heartbeat_has_reported() {
+    // DefaultMQPullConsumer, a lite pull consumer that assigns its queues, and a client of Java's Proxy.
+    let heartbeats: [Option<&[&str]>; 3] = [Some(&["t"]), Some(&[]), None];
+    for listed in heartbeats {
+        for [old, new] in ROLLOUTS.into_iter().chain([[OLD, Member { filter: "*", ..NEW }]]) {
+            let mut broker = start(&[], "paid refunded paid");
+            if let Some(topics) = listed {
+                old.join_listing(&mut broker, topics);
+                new.join_listing(&mut broker, topics);
+            }
+            assert_eq!(new.pull_stating(&mut broker, OTHER_QUEUE), ">0");
+            assert_eq!(old.pull_stating(&mut broker, &[]), "paid>1", "{listed:?}");
+            let mut broker = broker.crash_and_reopen();
+            assert_eq!(old.pull_stating(&mut broker, &[]), "paid>1", "{listed:?} after a crash");
+            assert_eq!(new.pull_stating(&mut broker, &[]), "paid refunded paid>3");
+        }
+    }
+}
+
+#[test]
+fn a_pull_consumer_keeps_its_filter_until_it_gives_the_topic_up() {
+    let mut broker = start(&[], "refunded paid");
+    NEW.join_listing(&mut broker, &["t"]);
+    assert_eq!(NEW.pull_stating(&mut broker, OTHER_QUEUE), ">0");
+    for (topics, expected) in [(&["t"][..], ">0"), (&[][..], "paid>2")] {
+        for _ in 0..30 {
+            NEW.join_listing(&mut broker, topics);
+            broker.advance_millis(10_000);
+        }
+        assert_eq!(OLD.pull_stating(&mut broker, &[]), expected);
+    }
+}
+
+#[test]
+fn pulls_over_one_connection_are_of_different_consumers_if_their_queues_differ() {
+    let [old, new] = [OLD, NEW].map(|member| Member { id: 4, ..member });
+    for (queue_of_new, expected) in [("1", ">0"), ("0", "paid>2")] {
+        let mut broker = start(&[], "refunded paid");
+        new.pull_stating(&mut broker, &[("queueId", queue_of_new)]);
+        assert_eq!(old.pull_stating(&mut broker, &[]), expected);
+    }
+}
+
+#[test]
+fn tools_neither_wait_for_members_nor_hold_them_up() {
+    for fields in [[(INSPECTION_FIELD, "true")], [("consumerGroup", "TOOLS_CONSUMER")]] {
+        let mut broker = start(&[], "refunded paid");
+        assert_eq!(NEW.pull_stating(&mut broker, &fields), "refunded paid>2");
+        assert_eq!(Member { id: 4, ..OLD }.pull_stating(&mut broker, &fields), "paid>2");
+        assert_eq!(OLD.pull_stating(&mut broker, &[]), "paid>2");
+    }
+}
+
+#[test]
+fn a_consumer_that_changes_its_proxy_is_served_unfiltered_only_if_its_group_agrees() {
+    let moved = Member { id: 4, ..OLD };
+    let alike = Member { id: 5, ..OLD };
+    // The members before and after the loss of the consumer's connection, and whether it is served.
+    let cases: [(&[Member], &[Member], bool); 5] = [
+        (&[OLD], &[], true),
+        (&[OLD], &[alike], true),
+        (&[OLD, NEW], &[], false),
+        (&[OLD], &[NEW], false),
+        (&[OLD_SQL], &[], false),
+    ];
+    for (index, (before, after, is_served)) in cases.into_iter().enumerate() {
+        let mut broker = start(before, "refunded paid");
+        OLD.leave(&mut broker);
+        after.iter().for_each(|member| member.join(&mut broker));
+        let id = moved.start_pull_with(&mut broker, "t", 0, UNKNOWN_FILTER);
+        let expected = if is_served { response::SUCCESS } else { response::SUBSCRIPTION_NOT_LATEST };
+        assert_eq!(broker.take_response(id).unwrap().code, expected, "case {index}");
+        moved.join(&mut broker);
+        assert_eq!(moved.pull(&mut broker, "t", 0), "paid>2");
+        assert!(!is_served || !has_saved_filters(&broker), "the placeholder is no filter");
+    }
+}
+
+#[test]
+fn a_pull_by_heartbeat_replaces_the_filter_of_an_earlier_request() {
+    let mut broker = start(&[], "refunded paid");
+    assert_eq!(Member { filter: "*", ..OLD }.pull_stating(&mut broker, &[]), "refunded paid>2");
+    OLD.join(&mut broker);
+    assert_eq!(OLD.pull(&mut broker, "t", 0), "paid>2");
+    assert_eq!(bodies(&broker, RETRIES), "");
 }
 
 #[test]
@@ -291,7 +462,7 @@ fn a_pop_leaves_a_message_to_the_members_that_subscribe_to_it() {
         assert_eq!(new.pop(&mut broker, &[]), "refunded");
         send_tags(&mut broker, "refunded paid");
         assert_eq!(popped(&mut broker, waiting[0]), None);
-        new.leave(&mut broker);
+        assert_eq!(new.pop(&mut broker, &[("maxMsgNums", "1")]), "refunded");
         broker.advance_millis(1_000);
         assert_eq!(Vec::from_iter(waiting.iter().filter_map(|id| popped(&mut broker, *id))), ["paid"]);
     }
@@ -318,7 +489,7 @@ fn a_pop_states_a_filter_that_no_heartbeat_has_reported() {
     let members = [OLD, without_heartbeats, OLD, changed, OLD];
     assert_eq!(members.map(|member| member.pop(&mut broker, &[])), ["", "shipped", "", "refunded", ""]);
     without_heartbeats.leave(&mut broker);
-    broker.advance_millis(1_000);
+    OLD.stay(&mut broker, 140);
     assert_eq!(OLD.pop(&mut broker, &[]), "paid");
 }
 
@@ -361,7 +532,7 @@ fn the_consumers_of_a_java_proxy_share_a_connection_but_not_a_filter() {
         let mut broker = start(&[], "");
         assert_eq!([new, old].map(|member| member.pop(&mut broker, &[])), ["", ""]);
         send_tags(&mut broker, "refunded");
-        assert_eq!([old, new].map(|member| member.pop(&mut broker, &[("invisibleTime", "900000")])), ["", "refunded"]);
+        assert_eq!([old, new].map(|member| member.pop(&mut broker, NO_REDELIVERY)), ["", "refunded"]);
         send_tags(&mut broker, "refunded paid");
         for (seconds, expected) in [(0, ""), (100, ""), (40, "paid")] {
             advance_seconds(&mut broker, seconds);
