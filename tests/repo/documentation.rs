@@ -454,3 +454,14 @@ fn troubleshooting_log_lines_exist() {
     let missing: Vec<&str> = fragments.into_iter().filter(|fragment| !code.contains(*fragment)).collect();
     assert_eq!(missing, [""; 0]);
 }
+
+/// Helm 4 refuses to change a field that kubectl has set. The API server's defaults within a patched field count too.
+#[test]
+fn the_steps_for_a_stuck_pod_leave_the_partition_to_helm() {
+    let page = include_str!("../../docs/deployment/kubernetes-upgrades.md");
+    let patches = Vec::from_iter(page.lines().filter(|line| line.contains("\"updateStrategy\"")));
+    assert!(!patches.is_empty());
+    for patch in patches {
+        assert!(patch.contains(r#""type":"#) && patch.contains(r#""rollingUpdate":null"#), "{patch}");
+    }
+}

@@ -206,8 +206,12 @@ fn repair_stuck_pod(cluster: &Cluster) {
 
     replace_pod_1("500m");
     cluster.host.await_exec("kubectl get sts mq-mqcontainer -o jsonpath='{.status.readyReplicas}'", "3");
-    set_strategy(r#"{"type":"RollingUpdate","rollingUpdate":{"partition":0}}"#);
+    set_strategy(r#"{"type":"RollingUpdate","rollingUpdate":null}"#);
     cluster.await_rollout();
+    // Helm 4 refuses to change a field that kubectl has set.
+    for partition in [2, 0] {
+        cluster.upgrade(&format!("--no-hooks --set rollout.partition={partition}")).ok();
+    }
     cluster.await_one_master_in_each_pod();
 }
 
