@@ -474,9 +474,9 @@ fn run_dev(arguments: &dev::Arguments, file: ConfigFile<'_>, log_filter: Option<
     if let Err(error) = logs::start(log_filter.or(Some("warn")), None) {
         return fail(&error, EXIT_CONFIG);
     }
-    let code = dev::run(arguments).unwrap_or_else(|error| fail(&commands::escape(&error.to_string()), EXIT_FAILED));
+    let result = dev::run(arguments).map_err(|error| fail(&commands::escape(&error.to_string()), EXIT_FAILED));
     logs::flush();
-    code
+    result.map_or_else(|code| code, dev::exit_like)
 }
 
 fn run_java_command(command: java_commands::Command, log_filter: Option<&str>) -> ExitCode {

@@ -12,48 +12,61 @@ use std::time::Duration;
 use mqcontainer_env::descendants;
 use mqcontainer_observe::logs;
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, set_child_subreaper, wait};
+use rustix::process::{
+    Pid, Signal, WaitOptions, getpgid, getpid, kill_process, kill_process_group, set_child_subreaper, wait,
+};
+use signal_hook::low_level::emulate_default_handler;
 use tokio::signal::unix::{self, SignalKind};
 
-use super::signals::StopSignals;
+use super::signals::{Received, StopSignals};
 
 /// How long the command's processes may take to exit after a stop signal. The broker still serves during that time.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 // The exit codes of a POSIX shell.
-const NOT_EXECUTABLE: u8 = 126;
-const NOT_FOUND: u8 = 127;
+const NOT_EXECUTABLE: i32 = 126;
+const NOT_FOUND: i32 = 127;
 const SIGNAL_BASE: i32 = 128;
 
-/// Returns the exit code that a shell reports for a process with this `status`.
-fn exit_code(status: ExitStatus) -> ExitCode {
+/// Ends this process by SIGINT if `status` says so, because a shell abandons its script or loop only then. Otherwise it
+/// returns the exit code that a shell reports for a process with this `status`.
+pub(crate) fn exit_like(status: ExitStatus) -> ExitCode {
+    // The first process of a PID namespace cannot be ended by a signal of its own.
+    if status.signal() == Some(Signal::INT.as_raw()) && !getpid().is_init() {
+        let _is_known_signal = emulate_default_handler(Signal::INT.as_raw()).is_ok();
+    }
     let code = status.code().or_else(|| Some(SIGNAL_BASE + status.signal()?));
     code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from)
 }
 
-/// Returns the exit code for a run that `signal` has cut short.
-pub(super) fn interrupted_by(signal: Signal) -> ExitCode {
-    exit_code(ExitStatus::from_raw(signal.as_raw()))
+/// Returns the status of a run that `signal` has cut short.
+pub(super) fn interrupted_by(signal: Signal) -> ExitStatus {
+    ExitStatus::from_raw(signal.as_raw())
 }
 
-/// Runs `command` to its end, and returns its exit code.
-pub(super) async fn run(command: &mut Command, signals: &mut StopSignals) -> io::Result<ExitCode> {
+/// Runs `command` to its end, and returns its status.
+pub(super) async fn run(command: &mut Command, signals: &mut StopSignals) -> io::Result<ExitStatus> {
     let exits = unix::signal(SignalKind::child())?;
     let mut job = match Job::start(command, exits) {
         Ok(job) => job,
         Err(error) => {
             logs::print_error(&format_args!("cannot run {:?}: {error}", command.get_program()));
             let code = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
-            return Ok(ExitCode::from(code));
+            // The exit code is the second byte of a wait status.
+            return Ok(ExitStatus::from_raw(code << 8));
         }
     };
-    // The terminal sends its keys to the command too, which decides what they mean.
-    let signal = tokio::select! {
-        biased;
-        signal = signals.recv_except_keys() => signal,
-        status = job.wait_for_command() => return status.map(exit_code),
-    };
-    job.stop(signal).await.map(exit_code)
+    loop {
+        let received = tokio::select! {
+            biased;
+            received = signals.recv_with_origin() => received,
+            status = job.wait_for_command() => return status,
+        };
+        match received {
+            Received::Key(signal) => job.pass_on_key(signal),
+            Received::Sent(signal) => return job.stop(signal).await,
+        }
+    }
 }
 
 /// A command with everything that it has started.
@@ -82,6 +95,14 @@ impl Job {
                 return Ok(status);
             }
             self.exits.recv().await;
+        }
+    }
+
+    /// The command decides what a key means. It has got it from the terminal, unless it has founded a process group, as
+    /// timeout(1) does. Without `dev`, that would be the terminal's group.
+    fn pass_on_key(&self, signal: Signal) {
+        if getpgid(Some(self.command)) == Ok(self.command) {
+            let _kill_result = kill_process_group(self.command, signal);
         }
     }
 

@@ -13,7 +13,7 @@ mod signals;
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::process::{Command, ExitCode};
+use std::process::{Command, ExitStatus};
 
 use clap::Args;
 use mqcontainer_admin::definitions::Document;
@@ -22,6 +22,7 @@ use mqcontainer_observe::logs;
 
 use self::addresses::Addresses;
 pub(crate) use self::addresses::enclosing_config;
+pub(crate) use self::child::exit_like;
 use self::preset::Ports;
 use self::signals::StopSignals;
 use crate::container::{Container, NotReady, StartError};
@@ -92,8 +93,8 @@ pub(crate) enum Error {
     Command(io::Error),
 }
 
-/// Runs the container until the user's command ends or a signal arrives, and returns the exit code.
-pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Error> {
+/// Runs the container until the user's command ends or a signal arrives, and returns the status for `exit_like`.
+pub(crate) fn run(arguments: &Arguments) -> Result<ExitStatus, Error> {
     let documents = definitions::read(arguments)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(WORKER_THREADS).enable_all().build();
     let runtime = runtime.map_err(StartError::Threads)?;
@@ -121,7 +122,7 @@ async fn serve(
     documents: &[Document],
     addresses: &Addresses,
     signals: &mut StopSignals,
-) -> Result<ExitCode, Error> {
+) -> Result<ExitStatus, Error> {
     let preparation = async {
         container.settled().await;
         container.ready().await?;
@@ -136,7 +137,7 @@ async fn serve(
     announce(arguments, addresses).map_err(Error::Output)?;
     let Some((program, program_arguments)) = arguments.command.split_first() else {
         signals.recv().await;
-        return Ok(ExitCode::SUCCESS);
+        return Ok(ExitStatus::default());
     };
     let mut command = Command::new(program);
     addresses.set_environment(command.args(program_arguments));

@@ -16,6 +16,14 @@ const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 /// The `si_code` of a signal that the kernel has sent, as it does for a key.
 const SI_KERNEL: i32 = 0x80;
 
+/// A signal with its origin.
+pub(super) enum Received {
+    /// The terminal has sent it to the whole process group.
+    Key(Signal),
+    /// A process has sent it, or the terminal has hung up.
+    Sent(Signal),
+}
+
 /// The signals that would otherwise end the process before it has removed its store.
 pub(super) struct StopSignals {
     streams: Vec<(Signal, unix::Signal)>,
@@ -42,17 +50,13 @@ impl StopSignals {
         .await
     }
 
-    /// Like `recv`, but skips the keys of a terminal.
-    pub async fn recv_except_keys(&mut self) -> Signal {
-        loop {
-            let signal = self.recv().await;
-            if !KEYBOARD_SIGNALS.contains(&signal) {
-                return signal;
-            }
-            let sent = self.origins.pending().find(|origin| origin.si_code != SI_KERNEL);
-            if let Some(signal) = sent.and_then(|origin| Signal::from_named_raw(origin.si_signo)) {
-                return signal;
-            }
+    /// Like `recv`, and tells the keys of a terminal apart.
+    pub async fn recv_with_origin(&mut self) -> Received {
+        let signal = self.recv().await;
+        if !KEYBOARD_SIGNALS.contains(&signal) {
+            return Received::Sent(signal);
         }
+        let sent = self.origins.pending().find(|origin| origin.si_code != SI_KERNEL);
+        sent.and_then(|origin| Signal::from_named_raw(origin.si_signo)).map_or(Received::Key(signal), Received::Sent)
     }
 }

@@ -264,6 +264,27 @@ fn in_a_terminal_the_command_reads_input_and_decides_what_ctrl_c_means() -> Test
 }
 
 #[test]
+fn one_ctrl_c_ends_a_shell_loop_and_a_command_in_a_process_group_of_its_own() -> TestResult<()> {
+    let machine = Machine::new();
+    machine.write("test.sh", "echo running; exec sleep 600");
+    // bash goes on with a loop unless the signal itself has ended the command.
+    machine.write("loop.sh", "for run in 1 2; do \"$MQ\" dev -- sh test.sh; done");
+    for line in ["exec bash loop.sh", "exec \"$MQ\" dev -- timeout 600 sh test.sh"] {
+        let mut command = machine.command(&["script", "-qec", line, "/dev/null"]);
+        let mut terminal = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let _watchdog = Watchdog::start(&terminal);
+        let (mut keys, screen) = (terminal.stdin.take().unwrap(), BufReader::new(terminal.stdout.take().unwrap()));
+        let mut runs = screen.lines().map_while(Result::ok).filter(|text| text.contains("running"));
+        assert!(runs.next().is_some(), "{line}");
+        keys.write_all(b"\x03")?;
+        assert_eq!(runs.next(), None, "{line}");
+        assert_eq!(terminal.wait()?.code(), Some(128 + 2), "{line}");
+    }
+    machine.assert_clean();
+    Ok(())
+}
+
+#[test]
 fn shell_commands_reach_no_other_cluster() -> TestResult<()> {
     let machine = Machine::new();
     let other_cluster = TcpListener::bind(("127.0.0.1", free_port()))?;
