@@ -24,7 +24,8 @@ pub(super) fn of_command(matches: &ArgMatches, file: Option<&Path>) -> Invocatio
     }
     let is_set = |id: &&str| matches!(matches.try_get_one(id), Ok(Some(true)));
     cluster_options.extend(CONNECTION_FLAGS.into_iter().filter(is_set).map(option));
-    Invocation { cluster_options, file }
+    let cluster_name = matches.try_get_one::<String>("cluster").ok().flatten().cloned();
+    Invocation { cluster_options, cluster_name, file }
 }
 
 #[cfg(test)]
@@ -53,9 +54,17 @@ mod tests {
     }
 
     #[test]
+    fn advice_stays_in_the_selected_cluster() {
+        let selected = invocation("group pause g --cluster shop");
+        assert_eq!(Advice::resume_group("g").arguments(&selected, None).join(" "), "group resume g --cluster=shop");
+        assert_eq!(Advice::status().arguments(&selected, None), ["status"]);
+    }
+
+    #[test]
     fn every_advised_command_parses() {
-        let full =
-            invocation("status -c f -n a:1 --connection d --access-key u --tls --tls-ca a --tls-cert b --tls-key c");
+        let full = invocation(
+            "topic list --cluster shop -c f -n a:1 --connection d --access-key u --tls --tls-ca a --tls-cert b --tls-key c",
+        );
         for name in ["a", "-y"] {
             let sample = |parameter: &str| match parameter {
                 "name" | "topic" | "group" | "user" => name.to_owned(),

@@ -5,6 +5,8 @@
 //! and IP address.
 
 mod check;
+#[cfg(test)]
+mod cluster_tests;
 mod config_file;
 mod help;
 mod invocation;

@@ -26,6 +26,7 @@ use mqcontainer_protocol::properties_text;
 use serde::Serialize;
 
 use super::client::{command, malformed_response_error};
+use super::clusters::only_cluster;
 use super::error::none_if_rejected_with;
 use super::{AdminClient, Error, Partial};
 
@@ -112,7 +113,8 @@ impl ReplicaGroup {
     }
 }
 
-/// Selects the brokers on which a change is made. The default selects all of them.
+/// Selects the brokers on which a change is made. The default selects all of them in the one cluster that has the
+/// topic, group or user, and makes the change fail if several clusters may have it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scope {
     /// Only the brokers of this cluster.
@@ -271,16 +273,17 @@ impl AdminClient {
         Ok(masters)
     }
 
-    /// Like [`AdminClient::masters`], for creating a topic or group. Fails if there are several clusters and `scope`
-    /// selects neither a cluster nor brokers.
-    pub(super) async fn masters_for_creation(&self, scope: &Scope) -> Result<Partial<Vec<Broker>>, Error> {
-        let masters = self.masters(scope).await?;
-        let mut clusters: Vec<&str> = masters.value.iter().map(|broker| broker.cluster.as_str()).collect();
-        clusters.sort_unstable();
-        clusters.dedup();
-        if clusters.len() > 1 && scope.brokers.is_empty() {
-            return Err(Error::Invalid(format!("there are several clusters; select one of {}", clusters.join(", "))));
+    /// Like [`AdminClient::masters`], for creating something. Fails if there are several clusters, even if only one runs,
+    /// and neither a cluster nor brokers are selected.
+    #[doc(hidden)]
+    pub async fn masters_for_creation(&self, scope: &Scope) -> Result<Partial<Vec<Broker>>, Error> {
+        let membership = self.membership_in(scope, None).await?;
+        if scope.brokers.is_empty() {
+            only_cluster("the new name", membership.clusters())?;
         }
+        let errors = membership.errors();
+        let mut masters = primaries(membership.groups, errors);
+        masters.value.retain(Broker::is_master);
         Ok(masters)
     }
 

@@ -23,6 +23,7 @@ use mqcontainer_remoting::{CallError, Client, Limits, PushError, Transport};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
+use super::clusters::route_within;
 use super::java_4::{OffsetTables, explain_unsupported};
 use super::{Broker, Error, Viewer, send_timeout};
 
@@ -61,6 +62,8 @@ pub struct AdminClient {
     namesrvs: Arc<[String]>,
     timeout: Duration,
     pub(super) clock: Arc<dyn Clock>,
+    /// The only cluster whose brokers and routes the lookups return.
+    cluster: Option<Arc<str>>,
     viewer: Option<Arc<Viewer>>,
     /// With complete lookups, the error of each NameServer that has not answered one, by address.
     unreached_namesrvs: Option<Arc<Mutex<BTreeMap<String, Error>>>>,
@@ -102,6 +105,7 @@ impl AdminClient {
             namesrvs: parse_namesrv_addresses(namesrv).into(),
             timeout: DEFAULT_TIMEOUT,
             clock,
+            cluster: None,
             viewer: None,
             unreached_namesrvs: None,
             offset_tables: Arc::default(),
@@ -118,6 +122,7 @@ impl AdminClient {
             namesrvs: namesrvs.into(),
             timeout: DEFAULT_TIMEOUT,
             clock,
+            cluster: None,
             viewer: None,
             unreached_namesrvs: None,
             offset_tables: Arc::default(),
@@ -177,6 +182,26 @@ impl AdminClient {
     #[must_use]
     pub fn with_credentials(self, credentials: Option<Credentials>) -> AdminClient {
         AdminClient { remoting: self.remoting.with_credentials(credentials), ..self }
+    }
+
+    /// Limits the client to the brokers with this `brokerClusterName`. Only [`AdminClient::health`] and
+    /// [`AdminClient::topic_names`] still report on all that the NameServers know.
+    #[must_use]
+    pub fn in_cluster(self, cluster: &str) -> AdminClient {
+        AdminClient { cluster: Some(cluster.into()), ..self }
+    }
+
+    /// Returns a client without the limit of [`AdminClient::in_cluster`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn across_clusters(&self) -> AdminClient {
+        AdminClient { cluster: None, ..self.clone() }
+    }
+
+    /// Returns the cluster to which the client is limited.
+    #[doc(hidden)]
+    pub fn cluster(&self) -> Option<&str> {
+        self.cluster.as_deref()
     }
 
     /// Returns the name of the user who signs the requests.
@@ -383,7 +408,11 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds.
     pub async fn route(&self, topic: &str) -> Result<Option<TopicRouteData>, Error> {
-        self.query_namesrvs(&route_query(topic)).await
+        let route: Option<TopicRouteData> = self.query_namesrvs(&route_query(topic)).await?;
+        Ok(match self.cluster() {
+            Some(cluster) => route.and_then(|route| route_within(route, cluster)),
+            None => route,
+        })
     }
 }
 

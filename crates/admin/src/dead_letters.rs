@@ -25,6 +25,7 @@ use mqcontainer_protocol::{lmq, sys_flag, topic_name};
 use serde::Serialize;
 
 use super::client::{command, concurrently, try_concurrently};
+use super::clusters::Named;
 use super::error::{none_if_rejected_with, split_off_errors, successes_or_error};
 use super::groups::TOOLS_GROUP;
 use super::producer::PRODUCER_GROUP;
@@ -264,7 +265,8 @@ impl AdminClient {
         mode: Option<ConsumeMode>,
     ) -> Result<Partial<Resender>, Error> {
         let topic = topic_name::dlq_topic(group);
-        let brokers = self.brokers_to_query_for(&topic, &Scope::default()).await?;
+        let admin = self.in_cluster_of(Named::Topic(&topic), &Scope::default()).await?;
+        let brokers = admin.brokers_to_query_for(&topic, &Scope::default()).await?;
         let feature = (mode == Some(ConsumeMode::Pop)).then_some(Java5Feature::Pop);
         let Partial { value: brokers, mut errors } = self.require_of_all(brokers, feature).await?;
         let filter = id.map_or_else(MessageFilter::default, |id| MessageFilter::default().with_id(id));
@@ -287,7 +289,7 @@ impl AdminClient {
         };
         let results = concurrently(brokers.iter().filter(|broker| broker.is_master()).map(open_queues).collect()).await;
         let (consumption, queues): (_, Vec<_>) = split_off_errors(results, &mut errors).into_iter().unzip();
-        let (admin, group, queues) = (self.clone(), group.to_owned(), queues.into_iter().flatten().collect());
+        let (group, queues) = (group.to_owned(), queues.into_iter().flatten().collect());
         let placeholder_groups = BTreeMap::new();
         let destinations = BTreeMap::new();
         Ok(Partial {

@@ -7,6 +7,7 @@ use mqcontainer_protocol::delivery_limit::{DeliveryLimit, RATE_MAX};
 use mqcontainer_protocol::headers::operations::runtime_key;
 
 use super::client::concurrently;
+use super::clusters::Named;
 use super::error::split_off_errors;
 use super::groups::is_system;
 use super::users::broker_label;
@@ -70,7 +71,8 @@ impl AdminClient {
         if matches!(change, LimitChange::MaxRate(Some(rate)) if !(1..=RATE_MAX).contains(&rate)) {
             return Err(Error::Invalid(format!("the rate must be from 1 to {RATE_MAX} messages per second")));
         }
-        let Partial { value: masters, mut errors } = self.masters(scope).await?;
+        let admin = self.in_cluster_of(Named::Group(group), scope).await?;
+        let Partial { value: masters, mut errors } = admin.masters(scope).await?;
         let fetch = |master| async move { Ok((master, self.group_config(master, group).await?)) };
         let configs: Vec<(&Broker, Option<SubscriptionGroupConfig>)> =
             split_off_errors(concurrently(masters.iter().map(fetch).collect()).await, &mut errors);

@@ -10,6 +10,7 @@ use mqcontainer_protocol::headers::group_admin::{DeleteGroupRequest, ForgetTopic
 use mqcontainer_protocol::{json, lite, topic_name};
 
 use super::client::{command, concurrently};
+use super::clusters::Named;
 use super::error::split_off_errors;
 use super::{AdminClient, Applied, Broker, Change, Error, Java5Feature, Partial, Scope};
 
@@ -70,6 +71,11 @@ impl AdminClient {
         Ok(self.group_configs(broker).await?.remove(group))
     }
 
+    /// Returns whether a broker has a group or its offsets. One that was added to a topic of the group can have only those.
+    pub(super) async fn has_group(&self, broker: &Broker, group: &str) -> Result<bool, Error> {
+        Ok(self.group_config(broker, group).await?.is_some() || !self.consumed_topics(broker, group).await?.is_empty())
+    }
+
     /// Creates a group on the masters in `scope` that do not have it. A broker that has the group with other settings
     /// is left unchanged and reported as an error.
     ///
@@ -112,7 +118,7 @@ impl AdminClient {
         settings: &GroupSettings,
         scope: &Scope,
     ) -> Result<Partial<Vec<Applied>>, Error> {
-        let masters = self.masters(scope).await?;
+        let masters = self.in_cluster_of(Named::Group(group), scope).await?.masters(scope).await?;
         let Partial { value: masters, mut errors } = self.require_of_all(masters, settings.needed_feature()).await?;
         let update = |broker| async move {
             let Some(config) = self.group_config(broker, group).await? else { return Ok(None) };
@@ -169,21 +175,19 @@ impl AdminClient {
         self.call(broker, deletion).await.map(drop)
     }
 
-    /// Deletes a group with its consumer offsets and its retry topic from all masters. Its dead letters are kept. If
+    /// Deletes a group with its consumer offsets and its retry topic from the masters of its cluster. Its dead letters are kept. If
     /// the deletion fails on any master, the retry topic is kept too.
     ///
     /// # Errors
-    /// The group does not exist or is built in, or no NameServer responds.
+    /// The group does not exist, is built in or may be in several clusters, or no NameServer responds.
     pub async fn delete_group(&self, group: &str) -> Result<Partial<Vec<Applied>>, Error> {
         if is_system(group) {
             return Err(Error::Invalid(format!("{group} is a system group")));
         }
-        let Partial { value: masters, mut errors } = self.masters(&Scope::default()).await?;
+        let admin = self.in_cluster_of(Named::Group(group), &Scope::default()).await?;
+        let Partial { value: masters, mut errors } = admin.masters(&Scope::default()).await?;
         let delete = |broker| async move {
-            // A broker that was added to one of the group's topics can have its offsets without the group.
-            if self.group_config(broker, group).await?.is_none()
-                && self.consumed_topics(broker, group).await?.is_empty()
-            {
+            if !self.has_group(broker, group).await? {
                 return Ok(None);
             }
             self.delete_group_with_offsets(broker, group).await.map(Some)
@@ -194,7 +198,7 @@ impl AdminClient {
             if applied.is_empty() {
                 return Err(Error::not_found("group", group));
             }
-            match self.delete_topic_without_precheck(&topic_name::retry_topic(group)).await {
+            match admin.delete_topic_without_precheck(&topic_name::retry_topic(group)).await {
                 Ok(deletion) => errors.extend(deletion.errors),
                 Err(Error::NotFound { .. }) => {}
                 Err(error) => errors.push(error),
@@ -210,7 +214,8 @@ impl AdminClient {
     /// changed then.
     #[doc(hidden)]
     pub async fn forget_group_topic(&self, group: &str, topic: &str) -> Result<Partial<Vec<Applied>>, Error> {
-        let masters = self.masters(&Scope::default()).await?.into_complete()?;
+        let admin = self.in_cluster_of(Named::Group(group), &Scope::default()).await?;
+        let masters = admin.masters(&Scope::default()).await?.into_complete()?;
         // Each broker checks its own consumers too, but must not delete while another one has a subscriber.
         let check = |broker| async move {
             if self.consumers(broker, group).await?.is_some_and(|it| it.subscription_table.contains_key(topic)) {
@@ -226,7 +231,7 @@ impl AdminClient {
         let brokers: Vec<&Broker> = checks.into_iter().filter_map(Result::transpose).collect::<Result<_, _>>()?;
         if brokers.is_empty() {
             // The names are checked only now, because offsets can outlast their group and their topic.
-            self.group(group).await?.into_complete()?;
+            admin.group(group).await?.into_complete()?;
             return Err(match self.route(topic).await? {
                 Some(_) => Error::Invalid(format!("group {group} has no offsets in {topic}")),
                 None => Error::not_found("topic", topic),

@@ -20,6 +20,8 @@
 //!   value is named in its errors, including those that a NameServer remembers as missing.
 //! - Changes go to masters only. A query uses a slave only if there is no master, and then adds an error to its result.
 //!   Operations on users and policies are the exception and include slaves, because Java does not replicate that data.
+//! - A change stays within one cluster. It fails if its name could mean several, unless [`AdminClient::in_cluster`] or a
+//!   [`Scope`] selects a cluster or brokers.
 //! - The client sends no heartbeats, so it never joins a consumer group or causes a rebalance.
 //!
 //! This crate must not depend on broker internals or stores, and it prints nothing.
@@ -32,6 +34,7 @@ mod broker_order;
 mod brokers;
 pub(crate) mod browse;
 mod client;
+mod clusters;
 mod compression;
 mod containers;
 mod controllers;

@@ -60,6 +60,11 @@ impl Membership {
         last_replicas.filter(move |replica| !is_registered(&replica.name))
     }
 
+    /// Returns the clusters of the registered and the missing broker names.
+    pub(super) fn clusters(&self) -> BTreeSet<&str> {
+        self.registered().chain(self.missing_names()).map(|broker| broker.cluster.as_str()).collect()
+    }
+
     /// Returns all replicas of the broker names that have no registered one.
     pub(super) fn replicas_of_missing_names(&self) -> Vec<&Broker> {
         self.missing_names().flat_map(|last| &self.missing_replicas[&last.name]).collect()
@@ -128,6 +133,14 @@ impl AdminClient {
     /// Returns all brokers. With `topic`, the missing ones are limited to those that had this topic.
     #[doc(hidden)]
     pub async fn membership(&self, topic: Option<&str>) -> Result<Membership, Error> {
+        let mut membership = self.membership_of_all_clusters(topic).await?;
+        if let Some(cluster) = self.cluster() {
+            membership.retain(|broker| broker.cluster == cluster);
+        }
+        Ok(membership)
+    }
+
+    pub(super) async fn membership_of_all_clusters(&self, topic: Option<&str>) -> Result<Membership, Error> {
         let view = self.query_namesrvs::<View>(&query(topic)).await?.unwrap_or_default();
         let mut membership = Membership::from(view.cluster);
         membership.unseen_names = view.listed_names.into_iter().filter(|name| !membership.has_name(name)).collect();
@@ -151,13 +164,13 @@ impl AdminClient {
     /// scope names an unknown cluster or broker.
     #[doc(hidden)]
     pub async fn membership_in(&self, scope: &Scope, topic: Option<&str>) -> Result<Membership, Error> {
-        let mut membership = self.membership(topic).await?;
+        let mut membership = self.membership_of_all_clusters(topic).await?;
         if membership.groups.is_empty() {
             let addresses = self.namesrvs().join(";");
             return Err(membership.missing_or(Error::Unavailable(format!("no broker is registered at {addresses}"))));
         }
-        if let Some(cluster) = &scope.cluster {
-            membership.retain(|broker| broker.cluster == *cluster);
+        for cluster in [self.cluster(), scope.cluster.as_deref()].into_iter().flatten() {
+            membership.retain(|broker| broker.cluster == cluster);
             if membership.groups.is_empty() {
                 return Err(membership.missing_or(Error::not_found("cluster", cluster)));
             }

@@ -19,6 +19,7 @@ use mqcontainer_remoting::CallError;
 use serde::Serialize;
 
 use super::client::{command, malformed_response_error, rejection};
+use super::clusters::{clusters_of_route, only_cluster};
 use super::{AdminClient, Broker, Compression, Error, Java5Feature};
 
 /// The producer group named in send requests. Brokers keep no state for it.
@@ -168,8 +169,18 @@ impl AdminClient {
     /// Creates a producer. If the topic does not exist, the first send creates it on a broker that allows this.
     ///
     /// # Errors
-    /// The topic cannot be written or created, or no NameServer responds.
+    /// The topic cannot be written or created, it could be in several clusters, or no NameServer responds.
     pub async fn producer(&self, topic: &str) -> Result<Producer, Error> {
+        self.open_producer(topic, /* may_span_clusters */ false).await
+    }
+
+    /// Like [`AdminClient::producer`]. With `may_span_clusters`, it uses the whole route, as RocketMQ's clients do.
+    #[doc(hidden)]
+    pub async fn open_producer(&self, topic: &str, may_span_clusters: bool) -> Result<Producer, Error> {
+        let check_clusters = |route: &TopicRouteData| match may_span_clusters {
+            true => Ok(()),
+            false => only_cluster(&format!("topic {topic}"), clusters_of_route(route)).map(drop),
+        };
         topic_name::check_topic(topic).map_err(Error::invalid)?;
         // These random bits give the 80-bit prefix of the message ids and the queue at which round-robin starts.
         let [first, second] = [SystemEntropy.next_u64(), SystemEntropy.next_u64()];
@@ -185,6 +196,7 @@ impl AdminClient {
             next_target: usize::from(second as u16),
         };
         if let Some(route) = self.route(topic).await? {
+            check_clusters(&route)?;
             producer.targets = writable_queues(&route);
             if producer.targets.is_empty() {
                 return Err(Error::Invalid(format!("topic {topic} has no writable queue")));
@@ -197,7 +209,9 @@ impl AdminClient {
         }
         // The topic does not exist yet. Send to only one broker, so that only that broker creates it. This producer
         // then has the same queues as the route that later producers get, so all map a message group to the same queue.
-        let candidates = writable_queues(&self.route(topic_name::AUTO_CREATE).await?.unwrap_or_default());
+        let creators = self.route(topic_name::AUTO_CREATE).await?.unwrap_or_default();
+        check_clusters(&creators)?;
+        let candidates = writable_queues(&creators);
         let Some((creator, _)) = candidates.iter().find(|(broker, _)| broker.is_master()) else {
             let reason = format!(
                 "no registered broker has topic {topic}, and no master has autoCreateTopicEnable; check with \

@@ -8,6 +8,7 @@ use mqcontainer_protocol::retention::TopicRetention;
 use serde::Serialize;
 
 use super::client::{command, concurrently, malformed_response_error};
+use super::clusters::Named;
 use super::error::successes_or_error;
 use super::{AdminClient, Broker, Error, Partial, Scope, Topic};
 
@@ -98,7 +99,8 @@ impl AdminClient {
         before: Option<Millis>,
         scope: &Scope,
     ) -> Result<Partial<Vec<Purged>>, Error> {
-        let Partial { value: brokers, mut errors } = self.brokers_to_query_for(topic, scope).await?;
+        let admin = self.in_cluster_of(Named::Topic(topic), scope).await?;
+        let Partial { value: brokers, mut errors } = admin.brokers_to_query_for(topic, scope).await?;
         let header = PurgeRequest {
             topic,
             stored_before: before.map(|time| time.0),

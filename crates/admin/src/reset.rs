@@ -17,6 +17,7 @@ use mqcontainer_protocol::topic_name;
 use serde::Serialize;
 
 use super::client::{command, concurrently, decode_body, try_concurrently};
+use super::clusters::Named;
 use super::error::{none_if_rejected_with, split_off_errors};
 use super::lag::LITE_BIND_TOPIC;
 use super::{AdminClient, Broker, Error, Java5Feature, Partial, Position, ReadRange, Scope};
@@ -151,9 +152,10 @@ impl AdminClient {
         topic: Option<&str>,
         position: Position,
     ) -> Result<Partial<ResetPlan>, Error> {
+        let admin = self.in_cluster_of(topic.map_or(Named::Group(group), Named::Topic), &Scope::default()).await?;
         let Partial { value: brokers, mut errors } = match topic {
-            Some(topic) => self.brokers_to_query_for(topic, &Scope::default()).await?,
-            None => self.brokers_to_query().await?,
+            Some(topic) => admin.brokers_to_query_for(topic, &Scope::default()).await?,
+            None => admin.brokers_to_query().await?,
         };
         let queries = brokers.iter().filter(|it| it.is_master()).map(|broker| self.group_on_master(broker, group));
         let masters = split_off_errors(concurrently(queries.collect()).await, &mut errors);

@@ -36,8 +36,15 @@ impl TopicOrder {
 
 /// Returns whether the broker created this topic for its own use, or for a group's retries or dead letters.
 pub(super) fn is_internal(topic: &str, broker: &Broker) -> bool {
+    is_built_in(topic, broker) || topic_name::is_retry(topic) || topic_name::is_dlq(topic)
+}
+
+/// Why a topic cannot be created if [`is_built_in`] holds for any broker.
+pub(super) const RESERVED_NAME: &str =
+    "the name is reserved for a built-in topic, as those of brokers and clusters are; choose another";
+
+/// Returns whether the broker has a topic of this name for its own use.
+pub(super) fn is_built_in(topic: &str, broker: &Broker) -> bool {
     topic_name::is_system(topic)
-        || topic_name::is_retry(topic)
-        || topic_name::is_dlq(topic)
         || [&broker.name, &broker.cluster, &topic_name::reply_topic(&broker.cluster)].iter().any(|name| *name == topic)
 }

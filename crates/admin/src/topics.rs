@@ -19,9 +19,10 @@ use mqcontainer_protocol::topic_name;
 use serde::Serialize;
 
 use super::client::{command, concurrently, decode_body, try_concurrently};
+use super::clusters::Named;
 use super::error::{none_if_rejected_with, split_off_errors, successes_or_error};
 use super::retention::RetentionRules;
-use super::topic_kind::is_internal;
+use super::topic_kind::{RESERVED_NAME, is_built_in, is_internal};
 use super::{AdminClient, Broker, Error, Java5Feature, Partial, PendingWork, Retention, Scope};
 
 /// The number of queues per broker of a new topic. `mqadmin` uses the same.
@@ -381,14 +382,14 @@ impl AdminClient {
     /// that has the topic with other settings is left unchanged and reported as an error.
     ///
     /// # Errors
-    /// The name or the scope is invalid, or no NameServer responds.
+    /// The name is invalid or that of a built-in topic, the scope is invalid, or no NameServer responds.
     pub async fn create_topic(
         &self,
         topic: &str,
         settings: &TopicSettings,
         scope: &Scope,
     ) -> Result<Partial<Vec<Applied>>, Error> {
-        topic_name::check_topic(topic).map_err(Error::invalid)?;
+        self.check_new_topic_name(topic).await?;
         let masters = self.masters_for_creation(scope).await?;
         let Partial { value: masters, mut errors } = self.require_of_all(masters, settings.needed_feature()).await?;
         let (read_queue_nums, write_queue_nums) = (DEFAULT_QUEUES, DEFAULT_QUEUES);
@@ -410,6 +411,18 @@ impl AdminClient {
         Ok(Partial { value: applied, errors })
     }
 
+    /// Fails unless an ordinary topic can have this name. The brokers of other clusters count too, because their built-in
+    /// topic would be part of its route.
+    #[doc(hidden)]
+    pub async fn check_new_topic_name(&self, topic: &str) -> Result<(), Error> {
+        topic_name::check_topic(topic).map_err(Error::invalid)?;
+        let membership = self.membership_of_all_clusters(None).await?;
+        if membership.registered().chain(membership.missing_names()).any(|broker| is_built_in(topic, broker)) {
+            return Err(Error::Invalid(format!("cannot create topic {topic}: {RESERVED_NAME}")));
+        }
+        Ok(())
+    }
+
     /// Changes a topic on the masters in `scope` that have it, and waits until its route shows the change.
     ///
     /// # Errors
@@ -420,7 +433,8 @@ impl AdminClient {
         settings: &TopicSettings,
         scope: &Scope,
     ) -> Result<Partial<Vec<Applied>>, Error> {
-        let brokers = self.brokers_to_query_for(topic, scope).await?;
+        let admin = self.in_cluster_of(Named::Topic(topic), scope).await?;
+        let brokers = admin.brokers_to_query_for(topic, scope).await?;
         let Partial { value: brokers, mut errors } = self.require_of_all(brokers, settings.needed_feature()).await?;
         let update = |broker| async move {
             let config = self.topic_config(broker, topic).await?;
@@ -506,10 +520,12 @@ impl AdminClient {
     /// fails on any broker, the route is kept, so that a second attempt can find that broker.
     ///
     /// # Errors
-    /// The topic does not exist, no NameServer responds, or a NameServer does not accept the credentials.
+    /// The topic does not exist or may be in several clusters, no NameServer responds, or a NameServer does not accept the
+    /// credentials.
     pub async fn delete_topic(&self, topic: &str) -> Result<Partial<Vec<Applied>>, Error> {
         self.ensure_route_can_be_deleted().await?;
-        self.delete_topic_without_precheck(topic).await
+        let admin = self.in_cluster_of(Named::Topic(topic), &Scope::default()).await?;
+        admin.delete_topic_without_precheck(topic).await
     }
 
     /// Like [`AdminClient::delete_topic`], for one cluster. It also succeeds if the topic does not exist.
@@ -526,7 +542,7 @@ impl AdminClient {
     /// therefore delete the topic while its route remains.
     pub(super) async fn delete_topic_without_precheck(&self, topic: &str) -> Result<Partial<Vec<Applied>>, Error> {
         let brokers = self.brokers_to_query_for(topic, &Scope::default()).await?;
-        Ok(self.remove_topic_from(brokers, topic, None).await)
+        Ok(self.remove_topic_from(brokers, topic, self.cluster()).await)
     }
 
     pub(super) async fn remove_topic_from(

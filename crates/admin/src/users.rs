@@ -17,6 +17,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::client::{command, concurrently, decode_body, malformed_response_error};
+use super::clusters::Named;
 use super::error::{none_if_rejected_with, split_off_errors};
 use super::{AdminClient, Applied, Broker, Change, Error, Partial, ReplicaGroup, Scope};
 
@@ -302,9 +303,9 @@ impl AdminClient {
         Ok(Partial { value: build_targets(&value, name), errors })
     }
 
-    /// Like `targets`, but fails unless at least one broker has the user.
+    /// Like `targets`, but fails unless the user exists, and in only one cluster.
     async fn targets_for_existing_user(&self, name: &str, scope: &Scope) -> Result<Partial<Vec<Target>>, Error> {
-        let targets = self.targets(name, scope).await?;
+        let targets = self.in_cluster_of(Named::User(name), scope).await?.targets(name, scope).await?;
         let exists = targets.value.iter().any(|target| target.user.is_some());
         if exists { Ok(targets) } else { not_found(targets.errors, "user", name) }
     }
@@ -506,6 +507,12 @@ impl AdminClient {
         };
         let (policy_type, resource) = policy_and_resource.unzip();
         if let Some(resource) = resource.filter(|_| !targets.value.iter().any(has_entry)) {
+            let mut entries = targets.value.iter().flat_map(|target| &target.user).flat_map(|user| &user.entries);
+            if let Some(AclEntry { policy, .. }) = entries.find(|entry| entry.resource == resource) {
+                return Err(Error::Invalid(format!(
+                    "the entry for {resource} is in the {policy} policy; select it with --policy {policy}"
+                )));
+            }
             return not_found(targets.errors, "the entry for", resource);
         }
         let header = DeleteAclRequest { subject: &subject, policy_type, resource };

@@ -28,9 +28,14 @@ enum Scope {
 pub struct Invocation {
     /// The options that lead to the cluster. A server has none, because its advice is read on other machines too.
     pub cluster_options: Vec<String>,
+    /// The value of `--cluster`, which selects one of the clusters at those NameServers.
+    pub cluster_name: Option<String>,
     /// The configuration file.
     pub file: Option<String>,
 }
+
+/// The advised commands that take `--cluster`.
+const ONE_CLUSTER_COMMANDS: [&str; 8] = ["broker", "topic", "read", "trace", "group", "dlq", "user", "definitions"];
 
 static INVOCATION: OnceLock<Invocation> = OnceLock::new();
 static HOST: OnceLock<String> = OnceLock::new();
@@ -40,7 +45,7 @@ impl Invocation {
     /// It does not exist if the server runs with the built-in configuration.
     #[must_use]
     pub fn of_server(file: &Path, disk: &dyn Disk) -> Invocation {
-        Invocation { cluster_options: Vec::new(), file: disk.exists(file).then(|| file.to_string_lossy().into_owned()) }
+        Invocation { file: disk.exists(file).then(|| file.to_string_lossy().into_owned()), ..Invocation::default() }
     }
 
     /// Applies to all advice of this process. Only the first call counts.
@@ -188,6 +193,9 @@ impl Advice {
                 _ => words.push(value),
             }
         }
+        if self.template.split(' ').next().is_some_and(|command| ONE_CLUSTER_COMMANDS.contains(&command)) {
+            words.extend(invocation.cluster_name.iter().map(|name| format!("--cluster={name}")));
+        }
         match self.scope {
             Scope::Cluster => words.extend_from_slice(&invocation.cluster_options),
             Scope::ClusterFile => {
@@ -227,8 +235,11 @@ mod tests {
 
     #[test]
     fn a_command_repeats_the_options_of_its_scope() {
-        let invocation =
-            Invocation { cluster_options: ["-n", "a:1;b:1"].map(String::from).into(), file: Some("/my file".into()) };
+        let invocation = Invocation {
+            cluster_options: ["-n", "a:1;b:1"].map(String::from).into(),
+            cluster_name: None,
+            file: Some("/my file".into()),
+        };
         let text = |advice: Advice| quote(&advice.arguments(&invocation, Some("b")));
         assert_eq!(text(Advice::forget_replica("a", 2)), r#""mqcontainer broker forget a --id 2 -n 'a:1;b:1'""#);
         assert_eq!(text(Advice::end_maintenance()), r#""mqcontainer maintenance off -c '/my file' --host b""#);

@@ -4,6 +4,7 @@ mod archive;
 mod archive_mistakes;
 mod backup;
 mod brokers;
+mod clusters;
 mod conventions;
 mod dead_letters;
 mod definitions;

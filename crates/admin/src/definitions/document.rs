@@ -15,7 +15,6 @@ use super::diff::changed_fields;
 use super::lenient::{self, Invalid};
 use super::model::{Definition, Definitions, Key, Kind, Snapshot, User};
 use crate::Broker;
-use crate::topic_kind::is_internal;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Document {
@@ -204,12 +203,7 @@ impl Document {
             let general = || variants.iter().find(|variant| variant.brokers.is_none());
             variants.iter().find(is_named).or_else(general).map(|variant| variant.definition.clone())
         };
-        let applies = |key: &Key| match key.kind {
-            kind if kind.is_access_control() => true,
-            Kind::Topic => broker.is_master() && !is_internal(&key.name, broker),
-            _ => broker.is_master(),
-        };
-        let applicable = self.variants.iter().filter(|(key, _)| applies(key));
+        let applicable = self.variants.iter().filter(|(key, _)| broker.is_master() || key.kind.is_access_control());
         applicable.filter_map(|(key, variants)| Some((key.clone(), select(variants)?))).collect()
     }
 

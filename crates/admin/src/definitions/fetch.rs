@@ -15,6 +15,7 @@ use mqcontainer_protocol::topic_name;
 use super::drift::{Drift, find_drift};
 use super::model::{Definition, ForbiddenTopic, Kind, Policy, PolicyEntry, RequestMode, Snapshot, User};
 use crate::client::{command, concurrently};
+use crate::clusters::only_cluster;
 use crate::error::{none_if_rejected_with, split_off_errors};
 use crate::topic_kind::is_internal;
 use crate::users::lacks_provider;
@@ -55,13 +56,9 @@ impl AdminClient {
         scope: &Scope,
         kinds: &BTreeSet<Kind>,
     ) -> Result<ClusterDefinitions, Error> {
-        let selected = self.replica_groups_in(scope).await?;
-        let clusters: BTreeSet<&str> = selected.iter().map(|group| group.primary.cluster.as_str()).collect();
-        if clusters.len() > 1 {
-            let names = Vec::from_iter(clusters).join(", ");
-            return Err(Error::Invalid(format!("there are several clusters; select one of {names}")));
-        }
-        let whole_cluster = Scope { cluster: clusters.first().map(|name| (*name).to_owned()), brokers: Vec::new() };
+        let selected = self.membership_in(scope, None).await?;
+        let name = only_cluster("the definitions", selected.clusters())?;
+        let whole_cluster = Scope { cluster: name.map(str::to_owned), brokers: Vec::new() };
         let membership = self.membership_in(&whole_cluster, None).await?;
         let groups = &membership.groups;
         let mut cluster = ClusterDefinitions::default();

@@ -9,6 +9,7 @@ use super::diff::{Difference, diff};
 use super::document::Document;
 use super::model::{Definition, Key, Kind, Snapshot};
 use super::risks::risks;
+use crate::topic_kind::{RESERVED_NAME, is_built_in};
 use crate::users::broker_label;
 use crate::{Broker, Change, KeyMove};
 
@@ -153,6 +154,11 @@ impl Rules<'_> {
             (Kind::User | Kind::Policy, _) if !self.snapshot.kinds.contains(&key.kind) => {
                 "the broker is not configured to keep users"
             }
+            (Kind::Topic, Some(_))
+                if current.is_none() && self.cluster.iter().any(|other| is_built_in(&key.name, &other.broker)) =>
+            {
+                RESERVED_NAME
+            }
             // The NameServers remove a route only as a whole, so producers would keep sending to this broker.
             (Kind::Topic, None) if self.document.contains(key) => {
                 "a topic can be deleted only from all brokers; set writable = false for this one"
@@ -229,6 +235,16 @@ mod tests {
     fn a_topic_is_not_pruned_from_only_some_brokers() {
         let cluster = ["a", "b"].map(|name| snapshot(name, "topic = [{ name = 't' }]"));
         check(&cluster, "topic = [{ name = 't', brokers = ['a'] }]", PRUNE, &["Deleted topic t b: no:"]);
+    }
+
+    #[test]
+    fn a_topic_named_like_a_broker_or_its_cluster_is_created_nowhere() {
+        let cluster = ["a", "b"].map(|name| snapshot(name, ""));
+        for name in ["a", "c"] {
+            let expected = ["a", "b"].map(|broker| format!("Created topic {name} {broker}: no: the name is reserved"));
+            let text = format!("topic = [{{ name = '{name}' }}]");
+            check(&cluster, &text, PlanOptions::default(), &expected.each_ref().map(String::as_str));
+        }
     }
 
     #[test]

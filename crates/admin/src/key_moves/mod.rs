@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use mqcontainer_protocol::body::route::QueueData;
 use mqcontainer_protocol::body::topic::TopicConfig;
 use mqcontainer_protocol::sys_flag::perm;
-use mqcontainer_protocol::topic_name;
 
 use crate::client::{concurrently, try_concurrently};
 use crate::topic_kind::{TopicOrder, is_internal};
@@ -87,11 +86,13 @@ impl AdminClient {
         for change in changes {
             by_topic.entry(change.topic).or_default().push(change);
         }
+        // Producers hash over a topic's whole route.
+        let admin = &self.across_clusters();
         let ordered_groups = match changes.iter().any(|change| !change.order.is_declared()) {
-            true => self.ordered_groups().await?,
+            true => admin.ordered_groups().await?,
             false => BTreeSet::new(),
         };
-        let moves = by_topic.iter().map(|(topic, changes)| self.key_move(topic, changes, &ordered_groups));
+        let moves = by_topic.iter().map(|(topic, changes)| admin.key_move(topic, changes, &ordered_groups));
         Ok(try_concurrently(moves.collect()).await?.into_iter().flatten().collect())
     }
 
@@ -128,9 +129,10 @@ impl AdminClient {
         settings: &TopicSettings,
         scope: &Scope,
     ) -> Result<Vec<KeyMove>, Error> {
-        topic_name::check_topic(topic).map_err(Error::invalid)?;
+        self.check_new_topic_name(topic).await?;
         let mut masters = self.masters_for_creation(scope).await?.value;
-        let holders = self.brokers_to_query_for(topic, &Scope::default()).await.unwrap_or_default().value;
+        let holders =
+            self.across_clusters().brokers_to_query_for(topic, &Scope::default()).await.unwrap_or_default().value;
         masters.retain(|master| holders.iter().all(|holder| holder.name != master.name));
         let new = settings.applied_to(&TopicConfig { write_queue_nums: DEFAULT_QUEUES, ..TopicConfig::default() });
         if masters.is_empty() || holders.is_empty() && !TopicOrder::of(&new).is_declared() {

@@ -157,6 +157,9 @@ pub(super) struct CommonArguments {
     /// Write the result as JSON
     #[arg(long, value_name = "FILE")]
     pub(super) json: Option<PathBuf>,
+    /// Use only the brokers of this cluster; needed if the topic could be in several
+    #[arg(long, value_name = "NAME")]
+    pub(super) cluster: Option<String>,
     /// Use only the queues of this broker. Default: all masters of the topic
     #[arg(long, value_name = "NAME")]
     pub(super) broker: Option<String>,

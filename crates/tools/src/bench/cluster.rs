@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
+use mqcontainer_admin::internal::only_cluster;
 use mqcontainer_admin::{AdminClient, Broker};
 use mqcontainer_auth::Credentials;
 use mqcontainer_env::{Env, TaskKind, Tasks, TlsClient};
@@ -83,6 +84,10 @@ impl Cluster {
             .with_credentials(credentials.clone())
             .with_timeout(CALL_TIMEOUT)
             .tolerating_slow_dns();
+        let admin = match &common.cluster {
+            Some(cluster) => admin.in_cluster(cluster),
+            None => admin,
+        };
         let addresses = common.proxy.iter().flat_map(|list| split_list(list));
         let proxies = addresses.map(|address| watch::Sender::new(address.into())).collect();
         Cluster { env: env.clone(), owner, admin, credentials, tls, proxies, worker_tasks: env.tasks.child() }
@@ -144,6 +149,8 @@ impl Cluster {
         let timeout = if expected_masters.is_some() { ROUTE_TIMEOUT } else { Duration::ZERO };
         loop {
             let route = self.fetch_route(topic).await?;
+            let brokers = route.iter().flat_map(|route| &route.broker_datas);
+            check_one_cluster(common, brokers.map(|data| data.cluster.as_str()))?;
             let mut queues = route.map(|route| targets_from_route(topic, &route, access)).unwrap_or_default();
             match common.broker.as_deref() {
                 Some(name) if expected_masters.is_none() => queues = self.filter_by_broker(name, topic, queues).await?,
@@ -195,6 +202,7 @@ impl Cluster {
     /// Returns the masters on which new topics are created.
     async fn fetch_masters(&self, common: &CommonArguments) -> Result<Vec<Broker>, Error> {
         let mut masters = self.fetch_brokers(common.broker.as_deref()).await?;
+        check_one_cluster(common, masters.iter().map(|broker| broker.cluster.as_str()))?;
         masters.retain(Broker::is_master);
         if masters.is_empty() {
             return Err(Error::NoBroker { namesrv: self.admin.namesrvs().join(";") });
@@ -443,6 +451,15 @@ fn call_error(what: &'static str, error: mqcontainer_admin::Error) -> Error {
         }
         error => Error::Start(std::io::Error::other(error)),
     }
+}
+
+/// Fails if the load would reach the brokers of several clusters.
+fn check_one_cluster<'a>(common: &CommonArguments, clusters: impl Iterator<Item = &'a str>) -> Result<(), Error> {
+    if common.broker.is_none() {
+        only_cluster(&format!("topic {}", common.topic), clusters)
+            .map_err(|error| Error::Arguments(error.to_string()))?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args, Subcommand, value_parser};
+use mqcontainer_admin::internal::Named;
 use mqcontainer_admin::{
     AdminClient, Applied, Change, Group, GroupSettings, LimitChange, OffsetChange, Partial, ResetPlan, Scope,
 };
@@ -189,11 +190,13 @@ Advice::resume_group(&group)
         }
         Action::Reset(arguments) => reset(arguments, admin, out).await,
         Action::ForgetTopic { group, topic, yes } => {
+            let admin = admin.in_cluster_of(Named::Group(&group), &Scope::default()).await?;
             let subject = format!("the offsets and retries of group {group} in {topic}");
             out.confirm(yes, format_args!("delete {subject}"))?;
             print_applied(&subject, admin.forget_group_topic(&group, &topic).await?, out)
         }
         Action::Delete { group, yes } => {
+            let admin = admin.in_cluster_of(Named::Group(&group), &Scope::default()).await?;
             if !yes {
                 let consumers = format::count(admin.group(&group).await?.value.consumers.len(), "connected consumer");
                 out.confirm(yes, format_args!("delete group {group} ({consumers}) with its offsets and retries"))?;
@@ -219,6 +222,7 @@ async fn update_with_limit(
     scope: &Scope,
     admin: &AdminClient,
 ) -> Result<Partial<Vec<Applied>>, Error> {
+    let admin = admin.in_cluster_of(Named::Group(group), scope).await?;
     // The two changes below report the brokers that do not respond.
     let _masters = admin.require_of_all(admin.masters(scope).await?, settings.needed_feature()).await?;
     let mut result = admin.limit_group(group, change, scope).await?;

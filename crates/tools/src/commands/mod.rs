@@ -65,27 +65,27 @@ pub const CONFIG_HELP: &str = "The configuration: container.toml, the properties
 pub enum Command {
     /// Send messages to a topic
     #[command(after_help = send::EXAMPLES)]
-    Send(ClusterCommand<send::Arguments>),
+    Send(OneClusterCommand<send::Arguments>),
     /// Print the messages of a topic, without joining a group or moving an offset
     #[command(after_help = read::EXAMPLES)]
-    Read(ClusterCommand<read::Arguments>),
+    Read(OneClusterCommand<read::Arguments>),
     /// Show where a message is stored and what each consumer group has done with it
     #[command(after_help = trace::EXAMPLES)]
-    Trace(ClusterCommand<trace::Arguments>),
+    Trace(OneClusterCommand<trace::Arguments>),
     /// List, show, create, update and delete topics
-    Topic(ClusterCommand<topic::Arguments>),
+    Topic(OneClusterCommand<topic::Arguments>),
     /// List, show, create, update, reset and delete consumer groups
-    Group(ClusterCommand<group::Arguments>),
+    Group(OneClusterCommand<group::Arguments>),
     /// List, show, resend and drop dead letters
-    Dlq(ClusterCommand<dlq::Arguments>),
+    Dlq(OneClusterCommand<dlq::Arguments>),
     /// List, show, add, remove, drain and verify brokers, and manage their replicas
-    Broker(ClusterCommand<broker::Arguments>),
+    Broker(OneClusterCommand<broker::Arguments>),
     /// List, show, create, update and delete users
-    User(ClusterCommand<user::Arguments>),
+    User(OneClusterCommand<user::Arguments>),
     /// Edit and explain what users may do
-    Acl(ClusterCommand<acl::Arguments>),
+    Acl(OneClusterCommand<acl::Arguments>),
     /// Export, compare and apply topics, groups, request modes, users and policies
-    Definitions(ClusterCommand<definitions::Arguments>),
+    Definitions(OneClusterCommand<definitions::Arguments>),
     /// Show the health of the cluster; exit code 0 only if it is healthy
     Status(ClusterCommand<status::Arguments>),
     /// Show a live view of brokers, topics, groups and clients
@@ -112,6 +112,17 @@ pub struct ClusterCommand<A: Args> {
     json: bool,
     #[command(flatten)]
     connection: ConnectionOptions,
+}
+
+// The arguments of a command that takes names. Clusters that share their NameServers can have the same ones.
+#[expect(missing_docs, reason = "clap would use the comment as help text")]
+#[derive(Args)]
+pub struct OneClusterCommand<A: Args> {
+    #[command(flatten)]
+    inner: ClusterCommand<A>,
+    /// Only this cluster; a change needs it if a name could be in several
+    #[arg(long, global = true, value_name = "NAME")]
+    cluster: Option<String>,
 }
 
 /// Builds the `-c` option of a subcommand. It is not a program-wide option, because Java's commands have their own.
@@ -184,16 +195,16 @@ pub fn run(command: Command, context: &CommandContext<'_>) -> Result<Outcome, Er
         Command::Send(command) => command.run(context, send::run),
         Command::Read(command) => command.run(context, read::run),
         Command::Trace(command) => command.run(context, trace::run),
-        Command::Topic(command) if command.arguments.is_change() => command.run_on_all_brokers(context, topic::run),
+        Command::Topic(command) if command.arguments().is_change() => command.run_on_all_brokers(context, topic::run),
         Command::Topic(command) => command.run(context, topic::run),
-        Command::Group(command) if command.arguments.is_change() => command.run_on_all_brokers(context, group::run),
+        Command::Group(command) if command.arguments().is_change() => command.run_on_all_brokers(context, group::run),
         Command::Group(command) => command.run(context, group::run),
-        Command::Dlq(command) if command.arguments.is_change() => command.run_on_all_brokers(context, dlq::run),
+        Command::Dlq(command) if command.arguments().is_change() => command.run_on_all_brokers(context, dlq::run),
         Command::Dlq(command) => command.run(context, dlq::run),
         Command::Broker(command) => command.run(context, broker::run),
-        Command::User(command) if command.arguments.is_change() => command.run_on_all_brokers(context, user::run),
+        Command::User(command) if command.arguments().is_change() => command.run_on_all_brokers(context, user::run),
         Command::User(command) => command.run(context, user::run),
-        Command::Acl(command) if command.arguments.is_change() => command.run_on_all_brokers(context, acl::run),
+        Command::Acl(command) if command.arguments().is_change() => command.run_on_all_brokers(context, acl::run),
         Command::Acl(command) => command.run(context, acl::run),
         Command::Definitions(command) => command.run_on_all_brokers(context, definitions::run),
         Command::Status(command) => {
@@ -232,6 +243,29 @@ impl<A: Args> ClusterCommand<A> {
             }
         }
         run_connected(&connection, self.json, async |admin, out| command(self.arguments, admin, out).await)
+    }
+}
+
+impl<A: Args> OneClusterCommand<A> {
+    fn arguments(&self) -> &A {
+        &self.inner.arguments
+    }
+
+    /// Runs `command` with a client that sees only the selected cluster.
+    fn run(
+        self,
+        context: &CommandContext<'_>,
+        command: impl AsyncFnOnce(A, &AdminClient, &mut Output) -> Result<(), Error>,
+    ) -> Result<Outcome, Error> {
+        let OneClusterCommand { inner, cluster } = self;
+        inner.run(context, async |arguments, admin, out| {
+            let mut admin = admin.clone();
+            if let Some(cluster) = &cluster {
+                out.set_target(format!("the cluster {cluster} at {}", admin.namesrvs().join(";")));
+                admin = admin.in_cluster(cluster);
+            }
+            command(arguments, &admin, out).await
+        })
     }
 
     /// Like `run`, for a command that must not overlook a broker.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use mqcontainer_admin::internal::Named;
 use mqcontainer_admin::{
     AdminClient, Partial, Position, Purged, Removal, Retention, Scope, TopicOnBroker, lite_retention_warning,
     parse_max_size, parse_retention,
@@ -107,6 +108,7 @@ pub(super) async fn purge(arguments: Purge, admin: &AdminClient, out: &mut Outpu
         Some(Position::Time(time)) => Some(time),
         Some(_) => Some(Millis(0)),
     };
+    let admin = &admin.in_cluster_of(Named::Topic(&topic), &scope).await?;
     if dry_run {
         return print("Would remove", &topic, admin.preview_purge(&topic, before, &scope).await?, out);
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, ValueEnum, value_parser};
 use mqcontainer_admin::{
-    AdminClient, Compression, DECOMPRESSED_BYTES_MAX, MessageCopy, NewMessage, Producer, SendReceipt,
+    AdminClient, Compression, DECOMPRESSED_BYTES_MAX, MessageCopy, NewMessage, Producer, Scope, SendReceipt,
 };
 use mqcontainer_env::{Disk, SystemDisk};
 
@@ -110,6 +110,10 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         CompressionFormat::Zstd => Compression::Zstd,
     });
     let message = NewMessage { body: Bytes::new(), tag, keys, properties, message_group, delay, compression };
+    if admin.cluster().is_some() {
+        // A misspelled cluster would look like a missing topic.
+        admin.replica_groups_in(&Scope::default()).await?;
+    }
     let producer = admin.producer(&topic).await?;
     let creates_topic = producer.creates_topic();
     let interruption = Interruption::catch()?;

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand, ValueEnum, value_parser};
+use mqcontainer_admin::internal::Named;
 use mqcontainer_admin::{
     AdminClient, Applied, Change, MESSAGE_TYPE, Partial, PendingWork, Removal, Scope, Topic, TopicOnBroker,
     TopicSettings,
@@ -176,6 +177,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         }
         Action::Purge(arguments) => retention::purge(arguments, admin, out).await,
         Action::Delete { topic, yes } => {
+            let admin = admin.in_cluster_of(Named::Topic(&topic), &Scope::default()).await?;
             let Partial { value: current, errors } = admin.topic(&topic).await?;
             let at_least = if errors.is_empty() { "" } else { "at least " };
             let content = [vec![format::count(current.messages, "message")], pending_work(&current)].concat();
@@ -238,6 +240,7 @@ async fn update(
     if *settings == TopicSettings::default() {
         return Err(Error::Failed("name a setting to change, such as --queues".to_owned()));
     }
+    let admin = &admin.in_cluster_of(Named::Topic(topic), scope).await?;
     let (current, masters) = tokio::try_join!(admin.topic(topic), admin.masters(scope))?;
     // Count the messages in the read queues that the update removes. Consumers can no longer read those messages.
     let mut hidden_messages = 0;

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
-use mqcontainer_admin::{AdminClient, Applied, Partial, User, UserSettings};
+use mqcontainer_admin::internal::Named;
+use mqcontainer_admin::{AdminClient, Applied, Partial, Scope, User, UserSettings};
 use mqcontainer_auth::{SECRET_BYTES_MAX, Secret};
 use mqcontainer_config::UTF8_BYTE_ORDER_MARK;
 use mqcontainer_env::{Disk, SystemDisk, SystemEntropy};
@@ -127,15 +128,18 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         }
         Action::Update(arguments) => update(arguments, admin, out).await,
         Action::Delete { user, yes, scope } => {
+            let scope = Scope::from(scope);
+            let admin = admin.in_cluster_of(Named::User(&user), &scope).await?;
             out.confirm(yes, format_args!("delete user {user} with its policies"))?;
-            print_change(&user, None, admin.delete_user(&user, &scope.into()).await?, out)
+            print_change(&user, None, admin.delete_user(&user, &scope).await?, out)
         }
     }
 }
 
 async fn update(arguments: Update, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let Update { user, is_super, is_enabled, keep_old_password, revoke_old_password, yes, .. } = arguments;
-    let scope = arguments.scope.into();
+    let scope = Scope::from(arguments.scope);
+    let admin = admin.in_cluster_of(Named::User(&user), &scope).await?;
     let generated_password = arguments.generate_password.then(generate_password).transpose()?;
     let password = arguments.password_file.as_deref().map(read_password).transpose()?.or(generated_password.clone());
     let lock_out = format!("lock out the clients that use the old password of {user}");

@@ -5,9 +5,6 @@ use mqcontainer_admin::Scope;
 
 #[derive(Args)]
 pub(super) struct ScopeOptions {
-    /// Only on the brokers of this cluster
-    #[arg(long, value_name = "NAME")]
-    cluster: Option<String>,
     /// Only on this broker; can be repeated
     #[arg(long = "broker", value_name = "NAME")]
     brokers: Vec<String>,
@@ -15,7 +12,7 @@ pub(super) struct ScopeOptions {
 
 impl From<ScopeOptions> for Scope {
     fn from(options: ScopeOptions) -> Scope {
-        Scope { cluster: options.cluster, brokers: options.brokers }
+        Scope { cluster: None, brokers: options.brokers }
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     if arguments.is_traced == Some(true) {
         out.note("note: no message trace is recorded; use Java's mqadmin for that");
     }
-    let mut producer = admin.producer(&arguments.topic).await?;
+    let mut producer = admin.open_producer(&arguments.topic, /* may_span_clusters */ true).await?;
     match (&arguments.broker, arguments.queue) {
         (Some(broker), Some(queue @ 0..)) => producer.pin_to_queue(broker, queue)?,
         (Some(_), _) => out.note("note: as in Java, -b has no effect unless -i selects a queue"),

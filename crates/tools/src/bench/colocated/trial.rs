@@ -265,6 +265,7 @@ impl TrialRunner<'_> {
             duration: load.duration,
             warmup: load.warmup,
             json: None,
+            cluster: None,
             broker: load.broker.map(str::to_owned),
             server_pid: vec![Pids::new(brokers.pids())],
             access: Default::default(),

@@ -14,7 +14,7 @@ use crate::commands::{Error, Output};
 #[derive(Args)]
 pub(super) struct StartAfresh {
     /// The broker name
-    name: String,
+    pub(super) name: String,
     /// Any of the Controllers [default: those that a running replica uses]
     #[arg(long, value_name = "HOST:PORT")]
     controller: Option<String>,
@@ -22,7 +22,12 @@ pub(super) struct StartAfresh {
     confirmation: Confirmation,
 }
 
-pub(super) async fn start_afresh(arguments: StartAfresh, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+pub(super) async fn start_afresh(
+    arguments: StartAfresh,
+    cluster: Option<&str>,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
     let StartAfresh { name, controller, confirmation } = arguments;
     if let Ok(group) = admin.replica_group(&name).await
         && let Ok(master) = group.master()
@@ -50,7 +55,7 @@ pub(super) async fn start_afresh(arguments: StartAfresh, admin: &AdminClient, ou
     let lost_ids = Vec::from_iter(known.filter(|replica| !replica.alive).map(|replica| replica.broker_id));
     // An empty list would stand for all replicas.
     if let Some(controller) = controller.filter(|_| !lost_ids.is_empty()) {
-        let cluster = replicas.first().map_or(DEFAULT_CLUSTER, |replica| &replica.cluster);
+        let cluster = replicas.first().map_or(cluster.unwrap_or(DEFAULT_CLUSTER), |replica| replica.cluster.as_str());
         let includes_living = false;
         controller.forget(cluster, &name, &lost_ids, includes_living).await?;
     }

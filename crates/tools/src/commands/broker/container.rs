@@ -25,7 +25,7 @@ pub(super) struct Add {
 #[derive(Args)]
 pub(super) struct Remove {
     /// The broker name
-    name: String,
+    pub(super) name: String,
     #[arg(help = REPLICA_HELP, conflicts_with = "id")]
     replica: Option<String>,
     /// The admin port of the container, such as 127.0.0.1:10811 [default: that of REPLICA]
@@ -34,9 +34,6 @@ pub(super) struct Remove {
     /// Instead of REPLICA, the configured brokerId, or the number in a DLedger member's name
     #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
     id: i64,
-    /// The broker's cluster [default: the one in which it is registered]
-    #[arg(long, value_name = "NAME")]
-    cluster: Option<String>,
     #[command(flatten)]
     confirmation: Confirmation,
 }
@@ -86,15 +83,20 @@ pub(super) async fn add(Add { file, container, yes }: Add, admin: &AdminClient, 
     })
 }
 
-pub(super) async fn remove(arguments: Remove, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
-    let Remove { name, replica, container, id, cluster, confirmation } = arguments;
+pub(super) async fn remove(
+    arguments: Remove,
+    cluster: Option<&str>,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
+    let Remove { name, replica, container, id, confirmation } = arguments;
     let group = admin.replica_group(&name).await;
     let Selection { container, id, expected } = match replica {
         Some(wanted) => Selection::by_name(&wanted, group.as_ref().map_err(Clone::clone)?, container, admin).await?,
         None => Selection { container: container.unwrap_or_default(), id, expected: None },
     };
     let cluster = match (cluster, &group) {
-        (Some(cluster), _) => cluster,
+        (Some(cluster), _) => cluster.to_owned(),
         (None, Ok(group)) => group.primary.cluster.clone(),
         (None, Err(error)) => {
             return Err(Error::Failed(format!(

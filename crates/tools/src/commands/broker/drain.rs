@@ -20,7 +20,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Args)]
 pub(super) struct Drain {
     /// The broker name
-    name: String,
+    pub(super) name: String,
     /// Wait until the broker can be removed without loss, for at most this long if a duration is given
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "dry_run")]
     wait: Option<Option<Duration>>,

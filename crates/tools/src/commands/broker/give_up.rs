@@ -13,7 +13,7 @@ use crate::commands::{Error, Output};
 #[command(group(ArgGroup::new("awaited").required(true)))]
 pub(super) struct Arguments {
     /// The broker name
-    name: String,
+    pub(super) name: String,
     /// Make this replica, given by its name, address or host, stop waiting for the others; its consumers skip what it has lost
     #[arg(long, value_name = "REPLICA", group = "awaited")]
     replica: Option<String>,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use futures_util::future::join_all;
+use mqcontainer_admin::internal::only_cluster;
 use mqcontainer_admin::{AdminClient, Broker, Controller, ForgetEffect, LostReplicas};
 use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::controller::ReplicasInfo;
@@ -27,19 +28,29 @@ pub(super) struct ForgetHost {
 
 /// A broker name as its Controller knows it.
 struct ControlledName {
-    cluster: String,
+    /// `None` if no NameServer knows the name.
+    cluster: Option<String>,
     controller: Controller,
     known: ReplicasInfo,
 }
 
-pub(super) async fn forget(arguments: ForgetHost, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+pub(super) async fn forget(
+    arguments: ForgetHost,
+    cluster: Option<&str>,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
     let ForgetHost { address, controller, confirmation } = arguments;
     let names = controlled_names(controller.as_deref(), admin, out).await?;
     let mut lost = BTreeMap::new();
     let mut without_master = Vec::new();
-    for (name, ControlledName { known, .. }) in &names {
+    for (name, ControlledName { known, cluster: own_cluster, .. }) in &names {
         let Some(LostReplicas { ids, effect }) = LostReplicas::on_host(known, &address) else { continue };
         match effect {
+            _ if cluster.is_some() && own_cluster.is_none() => out.warn_incomplete(format_args!(
+                "skipped {name}: no NameServer knows its cluster; finally repeat the command without --cluster"
+            )),
+            _ if cluster.is_some() && own_cluster.as_deref() != cluster => {}
             ForgetEffect::StillInSync => out.warn_incomplete(format_args!(
                 "skipped {name}: its replica is still in the SyncStateSet; try again when the replacement has caught up"
             )),
@@ -54,6 +65,10 @@ Advice::show_broker(name), Advice::forget_replica(name, "ID")
             }
         }
     }
+    only_cluster(
+        &format!("the replicas on {address}"),
+        lost.keys().filter_map(|name| names[*name].cluster.as_deref()),
+    )?;
     let count = format::count(lost.values().map(Vec::len).sum::<usize>(), "stopped replica");
     let mut action = format!("forget {count} on {address}");
     if !without_master.is_empty() {
@@ -93,7 +108,8 @@ async fn forget_replicas(
         }
     }
     let includes_living = false;
-    Ok(controlled.controller.forget(&controlled.cluster, name, ids, includes_living).await?)
+    let cluster = controlled.cluster.as_deref().unwrap_or(DEFAULT_CLUSTER);
+    Ok(controlled.controller.forget(cluster, name, ids, includes_living).await?)
 }
 
 /// Returns the names in Controller mode that the NameServers know, and the names without a master that only their
@@ -116,7 +132,7 @@ async fn controlled_names(
             None => admin.controller_of(group).await?,
         };
         let known = controller.replicas(&[name]).await?.remove(name).unwrap_or_default();
-        Ok(ControlledName { cluster: cluster.clone(), controller, known })
+        Ok(ControlledName { cluster: Some(cluster.clone()), controller, known })
     }))
     .await;
     let mut names = BTreeMap::new();
@@ -131,8 +147,7 @@ async fn controlled_names(
         // Java and 0.1.0 Controllers describe only the names for which they are asked.
         let all = controller.replicas(&[]).await.unwrap_or_default();
         for (name, known) in all.into_iter().filter(|(_, known)| known.master_broker_id.is_none()) {
-            let cluster = DEFAULT_CLUSTER.to_owned();
-            names.entry(name).or_insert(ControlledName { cluster, controller: controller.clone(), known });
+            names.entry(name).or_insert(ControlledName { cluster: None, controller: controller.clone(), known });
         }
     } else if groups.is_empty() {
         return Err(Error::Failed("the NameServers know no broker; name a --controller".to_owned()));

@@ -1,5 +1,6 @@
 //! `mqcontainer broker rebalance`, and `mqcontainer broker elect` in DLedger mode.
 
+use mqcontainer_admin::internal::only_cluster;
 use mqcontainer_admin::placement::Mode;
 use mqcontainer_admin::placement::spread::{self, Move};
 use mqcontainer_admin::{AdminClient, Broker};
@@ -14,10 +15,23 @@ use crate::commands::{Error, Output};
 
 const NOTHING_TO_MOVE: &str = "The masters are spread as evenly as the replicas and their preferences allow.";
 
-pub(super) async fn rebalance(is_dry_run: bool, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+pub(super) async fn rebalance(
+    is_dry_run: bool,
+    cluster: Option<&str>,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
     let groups = admin.survey(|_| true).await?;
-    let moves = spread::plan(&groups);
-    for group in groups.iter().filter(|group| group.mode != Mode::MasterSlave) {
+    let is_selected = |broker: &Broker| cluster.is_none_or(|cluster| broker.cluster == cluster);
+    let selected =
+        Vec::from_iter(groups.iter().filter(|group| group.replicas.iter().any(|it| is_selected(&it.broker))));
+    if let Some(cluster) = cluster.filter(|_| selected.is_empty()) {
+        return Err(Error::Failed(format!("cluster {cluster} has no registered broker")));
+    }
+    // The plan counts the masters of all clusters, because they share the containers.
+    let mut moves = spread::plan(&groups);
+    moves.retain(|planned| is_selected(&planned.to.broker));
+    for group in selected.into_iter().filter(|group| group.mode != Mode::MasterSlave) {
         let has_working_master = group.master().is_some_and(|master| master.is_in_sync());
         if !has_working_master && !moves.iter().any(|planned| planned.group.name == group.name) {
             out.warn_incomplete(format_args!("{} is left out, because it has no working master", group.name));
@@ -26,6 +40,7 @@ pub(super) async fn rebalance(is_dry_run: bool, admin: &AdminClient, out: &mut O
     if is_dry_run {
         return report_plan(&Vec::from_iter(moves.iter().map(Move::describe)), out);
     }
+    only_cluster("the masters to move", moves.iter().map(|planned| planned.to.broker.cluster.as_str()))?;
     report_moves(&admin.move_masters(&moves).await, out)
 }
 

@@ -118,20 +118,59 @@ struct Details {
     remaining: Option<Remaining>,
 }
 
+impl Action {
+    fn broker_name(&self) -> Option<&str> {
+        match self {
+            Action::List | Action::Add(_) | Action::Rebalance { .. } | Action::ForgetHost(_) => None,
+            Action::Show { name, .. } | Action::Resume { name, .. } | Action::ClearFindings { name } => Some(name),
+            Action::Remove(arguments) => Some(&arguments.name),
+            Action::Elect(arguments) => Some(&arguments.target.name),
+            Action::Forget(arguments) => Some(&arguments.target.name),
+            Action::StartAfresh(arguments) => Some(&arguments.name),
+            Action::Drain(arguments) => Some(&arguments.name),
+            Action::Verify(arguments) => Some(&arguments.name),
+            Action::Resync(arguments) => Some(&arguments.name),
+            Action::GiveUp(arguments) => Some(&arguments.name),
+        }
+    }
+}
+
+/// Fails if the NameServers know the broker that `action` names in another cluster than `cluster`.
+async fn check_cluster(action: &Action, cluster: &str, admin: &AdminClient) -> Result<(), Error> {
+    let Some(name) = action.broker_name() else { return Ok(()) };
+    // Without a NameServer, the commands that are given a container or a Controller must still work.
+    match replicas::known_group(name, admin).await.map(|group| group.primary.cluster) {
+        Some(actual) if actual != cluster => {
+            Err(Error::Failed(format!("{name} is in the cluster {actual}, not in {cluster}; nothing was changed")))
+        }
+        _ => Ok(()),
+    }
+}
+
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    // The NameServers have each broker name only once. A broker of another cluster must not look as if it were gone.
+    let cluster = admin.cluster();
+    let admin = &admin.across_clusters();
+    if let Some(cluster) = cluster {
+        check_cluster(&arguments.action, cluster, admin).await?;
+    }
     match arguments.action {
         Action::List => {
-            let brokers = brokers(None, admin, out).await?;
+            let mut brokers = brokers(None, admin, out).await?;
+            brokers.retain(|state| cluster.is_none_or(|cluster| state.broker.cluster == cluster));
             out.show(&brokers, |out| out.table(&status::broker_table(&brokers)))
         }
         Action::Show { name, controller } => show(name, controller.as_deref(), admin, out).await,
+        Action::Add(_) if cluster.is_some() => {
+            Err(Error::Failed("the broker's file names its cluster, so omit --cluster".to_owned()))
+        }
         Action::Add(arguments) => container::add(arguments, admin, out).await,
-        Action::Remove(arguments) => container::remove(arguments, admin, out).await,
-        Action::Elect(arguments) => replicas::elect(arguments, admin, out).await,
-        Action::Rebalance { dry_run, .. } => masters::rebalance(dry_run, admin, out).await,
-        Action::Forget(arguments) => replicas::forget(arguments, admin, out).await,
-        Action::ForgetHost(arguments) => lost_host::forget(arguments, admin, out).await,
-        Action::StartAfresh(arguments) => afresh::start_afresh(arguments, admin, out).await,
+        Action::Remove(arguments) => container::remove(arguments, cluster, admin, out).await,
+        Action::Elect(arguments) => replicas::elect(arguments, cluster, admin, out).await,
+        Action::Rebalance { dry_run, .. } => masters::rebalance(dry_run, cluster, admin, out).await,
+        Action::Forget(arguments) => replicas::forget(arguments, cluster, admin, out).await,
+        Action::ForgetHost(arguments) => lost_host::forget(arguments, cluster, admin, out).await,
+        Action::StartAfresh(arguments) => afresh::start_afresh(arguments, cluster, admin, out).await,
         Action::Drain(arguments) => drain::drain(arguments, admin, out).await,
         Action::Resume { name, yes } => drain::resume(&name, yes, admin, out).await,
         Action::Verify(arguments) => verify::verify(arguments, admin, out).await,

@@ -23,15 +23,12 @@ pub(super) const DEFAULT_CLUSTER: &str = "DefaultCluster";
 
 // A broker name and the way to its Controller.
 #[derive(Args)]
-struct Target {
+pub(super) struct Target {
     /// The broker name
-    name: String,
+    pub(super) name: String,
     /// Any of the Controllers [default: those that a registered replica uses]
     #[arg(long, value_name = "HOST:PORT")]
     controller: Option<String>,
-    /// The broker's cluster, which only a Java Controller needs [default: the one in which it is registered]
-    #[arg(long, value_name = "NAME")]
-    cluster: Option<String>,
 }
 
 #[derive(Args)]
@@ -39,7 +36,7 @@ struct Target {
 #[command(override_usage = "mqcontainer broker elect [OPTIONS] <NAME> <REPLICA|--id <ID>>")]
 pub(super) struct Elect {
     #[command(flatten)]
-    target: Target,
+    pub(super) target: Target,
     #[command(flatten)]
     candidate: Candidate,
     #[command(flatten)]
@@ -49,7 +46,7 @@ pub(super) struct Elect {
 #[derive(Args)]
 pub(super) struct Forget {
     #[command(flatten)]
-    target: Target,
+    pub(super) target: Target,
     /// Forget only these replicas: each by its name under REPLICA in "broker list", its address or its host
     #[arg(value_name = "REPLICA", conflicts_with_all = ["ids", "all"])]
     replicas: Vec<String>,
@@ -152,7 +149,12 @@ struct ControlledGroup {
 }
 
 impl ControlledGroup {
-    async fn find(Target { name, controller, cluster }: Target, admin: &AdminClient) -> Result<ControlledGroup, Error> {
+    /// Only a Java Controller needs `cluster`, and only for a name that is not registered.
+    async fn find(
+        Target { name, controller }: Target,
+        cluster: Option<&str>,
+        admin: &AdminClient,
+    ) -> Result<ControlledGroup, Error> {
         let registered = admin.replica_group(&name).await;
         let controller = match (controller, &registered) {
             (Some(address), _) => admin.controller(&address).await?,
@@ -165,7 +167,7 @@ impl ControlledGroup {
                 })?
             }
         };
-        let cluster = cluster.or(registered.ok().map(|group| group.primary.cluster));
+        let cluster = cluster.map(str::to_owned).or(registered.ok().map(|group| group.primary.cluster));
         let replicas = known_to(&controller, &name).await?;
         Ok(ControlledGroup {
             name,
@@ -191,6 +193,7 @@ impl ControlledGroup {
 
 pub(super) async fn elect(
     Elect { target, candidate, confirmation }: Elect,
+    cluster: Option<&str>,
     admin: &AdminClient,
     out: &mut Output,
 ) -> Result<(), Error> {
@@ -200,7 +203,7 @@ pub(super) async fn elect(
     {
         return masters::elect_member(&target.name, &candidate, &confirmation, admin, out).await;
     }
-    let group = ControlledGroup::find(target, admin).await?;
+    let group = ControlledGroup::find(target, cluster, admin).await?;
     let name = &group.name;
     let id = candidate.id(name, &group.brokers(|replica| replica.is_alive), admin).await?;
     let replica = group.replica(id)?;
@@ -230,7 +233,12 @@ pub(super) async fn elect(
     out.show(&master, |out| out.line(format!("The replica at {address} is the master of {name}.")))
 }
 
-pub(super) async fn forget(arguments: Forget, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+pub(super) async fn forget(
+    arguments: Forget,
+    cluster: Option<&str>,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
     let Forget { target, replicas, ids, all, confirmation } = arguments;
     let registered = admin.replica_group(&target.name).await;
     let is_missing = matches!(registered, Err(mqcontainer_admin::Error::BrokerMissing { .. }));
@@ -260,7 +268,7 @@ pub(super) async fn forget(arguments: Forget, admin: &AdminClient, out: &mut Out
     {
         return forget_slaves(&known, registered.as_ref().ok(), &replicas, ids, &confirmation, admin, out).await;
     }
-    let group = ControlledGroup::find(target, admin).await?;
+    let group = ControlledGroup::find(target, cluster, admin).await?;
     let name = &group.name;
     let ids = match replicas.is_empty() {
         true => ids,

@@ -17,7 +17,7 @@ use crate::commands::{Error, Output};
 #[command(group(ArgGroup::new("choice").required(true)))]
 pub(super) struct Arguments {
     /// The broker name
-    name: String,
+    pub(super) name: String,
     /// Keep the log of this replica, given by its name, address or host; those with a conflicting log quarantine their stores and copy it
     #[arg(long, value_name = "REPLICA", group = "choice")]
     keep: Option<String>,

@@ -26,7 +26,7 @@ const CONFLICT_POLLS_MAX: u32 = 40;
 #[derive(Args)]
 pub(super) struct Verify {
     /// The broker name
-    name: String,
+    pub(super) name: String,
     /// How much of its commit log each replica checks per second
     #[arg(long, value_name = "SIZE", value_parser = parse_rate, default_value = "32MiB")]
     rate: u64,

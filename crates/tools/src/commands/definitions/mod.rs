@@ -167,7 +167,8 @@ async fn plan_for_copy(to: &[String], from: &[String], admin: &AdminClient, out:
             out.note(format_args!("{key} {reason} and is not copied."));
         }
     }
-    let users = admin.users(None, &Scope::default()).await.map(|users| users.value).unwrap_or_default();
+    let same_cluster = Scope { cluster: sources.first().map(|it| it.broker.cluster.clone()), brokers: Vec::new() };
+    let users = admin.users(None, &same_cluster).await.map(|users| users.value).unwrap_or_default();
     let in_rotation: BTreeSet<_> =
         users.iter().filter(|it| it.old_password_expires_at.is_some()).map(|it| &it.name).collect();
     for user in in_rotation {
