@@ -4,10 +4,14 @@
 //! asserts the exit code and a part of stderr, and returns stdout. `column` returns one field of each JSON row.
 
 use mqcontainer::admin::{AdminClient, Broker};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::{Command, FLAG_RESPONSE};
 use serde_json::json;
 
 use super::{FAILED, column, dledger_tables, numbers, one_master, start};
 use crate::support::consumer::Consumer;
+use crate::support::remoting::Peer;
+use crate::support::requests::command_with_body;
 use crate::support::shell::Shell;
 use crate::support::{DEADLINE, TestResult, broker_table, free_port};
 
@@ -176,5 +180,47 @@ async fn offsets_are_reset_in_controller_mode() -> TestResult<()> {
     let (running, shell) = start(&tables, 2).await?;
     check_resets(&shell);
     running.stop().await;
+    Ok(())
+}
+
+/// Connects a member of group `g` that subscribes to one tag of topic `t`, and says so when it is asked.
+async fn join_with_tag(broker: &str, client_id: &str, tag: &str) {
+    let subscription = json!({ "topic": "t", "expressionType": "TAG", "subString": tag, "tagsSet": [tag] });
+    let consumer = json!({
+        "groupName": "g",
+        "consumeType": "CONSUME_PASSIVELY",
+        "messageModel": "CLUSTERING",
+        "consumeFromWhere": "CONSUME_FROM_FIRST_OFFSET",
+        "subscriptionDataSet": [subscription],
+    });
+    let heartbeat = json!({ "clientID": client_id, "consumerDataSet": [consumer] });
+    let mut peer = Peer::connect(broker.parse().unwrap()).await;
+    peer.send(&command_with_body(request::HEART_BEAT, &[], &heartbeat)).await;
+    tokio::spawn(async move {
+        while let Some(frame) = peer.receive().await {
+            if !frame.is_response() && frame.code == request::GET_CONSUMER_RUNNING_INFO {
+                let report = command_with_body(response::SUCCESS, &[], &json!({ "subscriptionSet": [subscription] }));
+                peer.send(&Command { flag: FLAG_RESPONSE, opaque: frame.opaque, ..report }).await;
+            }
+        }
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn show_lists_each_filter_if_the_members_disagree() -> TestResult<()> {
+    let (_running, shell, broker) = one_master("").await?;
+    shell.ok("topic create t");
+    let show_with = |members: usize| {
+        shell.json_when("group show g", |group| group["consumers"].as_array().unwrap().len() == members);
+        shell.ok("group show g")
+    };
+    join_with_tag(&broker, "one", "paid").await;
+    join_with_tag(&broker, "two", "paid").await;
+    let agreeing = show_with(2);
+    assert!(agreeing.contains("t (paid)\n"), "{agreeing}");
+    join_with_tag(&broker, "three", "shipped").await;
+    let differing = show_with(3);
+    assert!(differing.contains("t (paid), only one, two\n"), "{differing}");
+    assert!(differing.contains("t (shipped), only three\n"), "{differing}");
     Ok(())
 }
