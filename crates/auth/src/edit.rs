@@ -13,7 +13,8 @@ use mqcontainer_protocol::json;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AccessTable, AddressError, AddressList, OldPassword, ParseError, PolicyEntry, PolicyType, ResourcePattern, User,
+    AccessTable, AddressError, AddressList, Effect, OldPassword, ParseError, PolicyEntry, PolicyType, ResourcePattern,
+    User,
 };
 
 /// Maximum number of users of a broker.
@@ -242,8 +243,11 @@ impl AccessTable {
         self.put(user)
     }
 
-    /// Deletes the entries for `resource` from one policy, by default the Custom one (3008). Without a resource, it
-    /// deletes both of the user's policies, Custom and Default.
+    /// Deletes the entries for `resource` from one policy (3008). Without a resource, it deletes both of the user's
+    /// policies, Custom and Default.
+    ///
+    /// Without a policy, which Java's `mqadmin` cannot name, it deletes the Custom entries. Unlike Java, it also deletes
+    /// the Default entries that allow something, because the right would otherwise stay.
     ///
     /// # Errors
     /// The subject does not exist or has no policies, or an argument is malformed.
@@ -258,8 +262,11 @@ impl AccessTable {
             return Err(EditError::NoPolicies);
         }
         let policy = parse_policy_type(policy_type)?;
+        let is_selected = |entry: &PolicyEntry| {
+            entry.policy == policy || non_blank(policy_type).is_none() && entry.effect == Effect::Allow
+        };
         match non_blank(resource).map(str::parse::<ResourcePattern>).transpose()? {
-            Some(resource) => user.entries.retain(|entry| entry.policy != policy || entry.resource != resource),
+            Some(resource) => user.entries.retain(|entry| entry.resource != resource || !is_selected(entry)),
             None => user.entries.clear(),
         }
         self.put(user)

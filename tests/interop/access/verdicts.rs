@@ -277,7 +277,12 @@ fn random_edit(rng: &mut SeededRng, table: &mut AccessTable, name: &str, is_firs
         3..8 => Step::edit(&["updateUser", &json!(user).to_string()], table.update_user(&user, true)),
         8 => Step::edit(&["deleteUser", name], table.delete_user(name, true)),
         9..20 => {
-            let policy = pick(rng, &["", "Custom", "Default"]);
+            // Without a policy, Java leaves a right in the Default policy, which mqcontainer revokes.
+            let has_defaults = table.user(name).is_some_and(|user| {
+                let policies = user.to_acl_info().unwrap_or_default().policies;
+                policies.iter().any(|policy| policy.policy_type.as_deref() == Some("Default"))
+            });
+            let policy = pick(rng, &[if has_defaults { "Custom" } else { "" }, "Custom", "Default"]);
             let resource = if rng.permille(100) { String::new() } else { random_resource(rng) };
             let result = table.delete_acl(&subject, Some(policy), Some(&resource));
             Step::edit(&["deleteAcl", &subject, policy, &resource], result)

@@ -137,3 +137,29 @@ async fn a_change_reaches_a_slave_whether_or_not_it_copies_its_master() -> TestR
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revoked_right_goes_from_both_policies_and_one_that_stays_is_named() -> TestResult<()> {
+    let (_running, shell) = masters_with_access_control().await?;
+    let run_as_root = |line: &str| shell.run(&format!("{line} {AS_ROOT}"));
+    run_as_root("user create app").ok();
+    for policies in [&["Default"][..], &["Custom", "Default"]] {
+        for policy in policies {
+            run_as_root(&format!("acl create app Topic:t Pub --policy {policy}")).ok();
+        }
+        run_as_root("acl explain app Topic:t Pub").ok();
+        let deletion = run_as_root("acl delete app Topic:t --yes");
+        assert!(deletion.stdout.ends_with("for Topic:t on a, b.\n") && deletion.stderr.is_empty(), "{deletion:?}");
+        run_as_root("acl explain app Topic:t Pub").expect(UNHEALTHY, "");
+    }
+
+    run_as_root("acl create app Topic:t Sub --policy Default --deny").ok();
+    run_as_root("acl delete app Topic:t --yes").expect(FAILED, "select it with --policy Default");
+    run_as_root("acl delete app Topic:t --yes --policy Default").ok();
+
+    run_as_root("acl create app Topic:* Pub,Sub").ok();
+    run_as_root("acl create app Topic:t Pub,Sub").ok();
+    run_as_root("acl update app Topic:t Sub").expect(0, "warning: app may still Pub Topic:t on a");
+    run_as_root("acl delete app Topic:t --yes").expect(0, "warning: app may still Sub Topic:t on a");
+    Ok(())
+}

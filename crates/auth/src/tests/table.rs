@@ -72,10 +72,24 @@ fn a_later_entry_replaces_the_entries_for_its_resource_in_the_same_policy() {
         [Action::Pub, Action::Get, Action::Sub, Action::Update].map(|action| allows(table, action, "Topic:t"))
     };
     assert_eq!(allowed(&table), [false, false, true, true]);
-    table.delete_acl("User:u", None, Some("topic:t")).unwrap();
+    table.delete_acl("User:u", Some("Custom"), Some("topic:t")).unwrap();
     assert_eq!(allowed(&table), [false, false, false, true]);
     table.delete_acl("User:u", None, None).unwrap();
     assert_eq!(table.delete_acl("User:u", None, None), Err(EditError::NoPolicies));
+}
+
+#[test]
+fn a_deletion_that_names_no_policy_revokes_a_default_right_and_keeps_a_default_denial() {
+    for entries in [
+        &["Default Allow Pub Topic:t"][..],
+        &["Custom Allow Pub Topic:t", "Default Allow Pub Topic:t"],
+        &["Custom Allow Pub Topic:t", "Default Deny Pub Topic:t", "Default Allow Pub Topic:*"],
+    ] {
+        let mut table = table(&[entries, &["Default Allow Pub Topic:other"][..]].concat());
+        assert!(allows(&table, Action::Pub, "Topic:t"), "{entries:?}");
+        table.delete_acl("User:u", None, Some("Topic:t")).unwrap();
+        assert!(!allows(&table, Action::Pub, "Topic:t") && allows(&table, Action::Pub, "Topic:other"), "{entries:?}");
+    }
 }
 
 #[test]

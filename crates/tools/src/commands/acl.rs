@@ -3,11 +3,13 @@
 //! A policy entry allows or denies a user some actions on one resource. A command's `scope` selects the brokers to
 //! which it applies.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use mqcontainer_admin::{AclEntry, AdminClient, User};
+use mqcontainer_admin::internal::Named;
+use mqcontainer_admin::{AclEntry, AdminClient, Applied, Change, Partial, Scope, User};
 use mqcontainer_auth::{AddressList, Effect, PlainAcl, PolicyType, Resource, ResourcePattern};
 use mqcontainer_config::decode_yaml_text;
 use mqcontainer_env::{Disk, SystemDisk};
@@ -85,9 +87,9 @@ struct Delete {
     /// The resource of the entry
     #[arg(required_unless_present = "all")]
     resource: Option<ResourcePattern>,
-    /// The policy of the entry: Custom or Default
-    #[arg(long, default_value = "Custom")]
-    policy: PolicyType,
+    /// The policy of the entry: Custom or Default [default: Custom, and Default if that entry allows something]
+    #[arg(long)]
+    policy: Option<PolicyType>,
     /// Delete all entries of both policies
     #[arg(long, conflicts_with_all = ["resource", "policy"])]
     all: bool,
@@ -125,16 +127,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         Action::Show { user, scope } => show(Some(&user), scope, admin, out).await,
         Action::Create(entry) => put(entry, PutMode::Create, admin, out).await,
         Action::Update(entry) => put(entry, PutMode::Replace, admin, out).await,
-        Action::Delete(Delete { user, resource, policy, yes, scope, .. }) => {
-            let resource = resource.map(|resource| resource.to_string());
-            let description = match &resource {
-                Some(resource) => format!("the entry of {user} for {resource}"),
-                None => format!("all entries of {user}"),
-            };
-            out.confirm(yes, format_args!("delete {description}"))?;
-            let selection = resource.as_deref().map(|resource| (policy.name(), resource));
-            print_applied(&description, admin.delete_acl_entries(&user, selection, &scope.into()).await?, out)
-        }
+        Action::Delete(arguments) => delete(arguments, admin, out).await,
         Action::Explain(query) => explain(query, admin, out).await,
         Action::Migrate { files } => migrate(&files, out),
     }
@@ -171,8 +164,96 @@ async fn put(arguments: Entry, mode: PutMode, admin: &AdminClient, out: &mut Out
         source_ips: sources.to_strings(),
     };
     let replaces_existing = mode == PutMode::Replace;
-    let applied = admin.put_acl_entry(&user, entry, replaces_existing, &scope.into()).await?;
-    print_applied(&format!("the entry of {user} for {resource}"), applied, out)
+    let scope = Scope::from(scope);
+    let admin = &admin.in_cluster_of(Named::User(&user), &scope).await?;
+    let mut old_entries = entries_for(&user, &entry.resource, &scope, admin).await?;
+    old_entries.retain(|old| old.policy == entry.policy);
+    let mut revoked = &actions_of(&old_entries, Effect::Allow) - &actions_of([&entry], Effect::Allow);
+    revoked.extend(actions_of([&entry], Effect::Deny));
+    let applied = admin.put_acl_entry(&user, entry, replaces_existing, &scope).await?;
+    print_applied(&format!("the entry of {user} for {resource}"), applied, out)?;
+    warn_if_still_allowed(&user, &resource, revoked, &scope, admin, out).await;
+    Ok(())
+}
+
+async fn delete(arguments: Delete, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let Delete { user, resource, policy, yes, scope, .. } = arguments;
+    let scope = Scope::from(scope);
+    let admin = &admin.in_cluster_of(Named::User(&user), &scope).await?;
+    let Some(pattern) = resource else {
+        let description = format!("all entries of {user}");
+        out.confirm(yes, format_args!("delete {description}"))?;
+        return print_applied(&description, admin.delete_acl_entries(&user, None, &scope).await?, out);
+    };
+    let resource = pattern.to_string();
+    let mut entries = entries_for(&user, &resource, &scope, admin).await?;
+    // Each request names its policy, because a Java broker would otherwise keep a Default entry.
+    entries.retain(|entry| match policy {
+        Some(policy) => entry.policy == policy.name(),
+        None => entry.policy == PolicyType::Custom.name() || entry.decision == Effect::Allow.name(),
+    });
+    let mut policies: BTreeSet<&str> = entries.iter().map(|entry| entry.policy.as_str()).collect();
+    if policies.is_empty() {
+        // The deletion then says what is missing.
+        policies.insert(policy.unwrap_or(PolicyType::Custom).name());
+    }
+    let description = match policies.len() {
+        1 => format!("the entry of {user} for {resource}"),
+        _ => format!("the Custom and Default entries of {user} for {resource}"),
+    };
+    out.confirm(yes, format_args!("delete {description}"))?;
+    let mut result = Partial::<Vec<Applied>>::default();
+    // Default comes first, so that its right never applies in place of a Custom denial.
+    for policy in policies.into_iter().rev() {
+        let deletion = admin.delete_acl_entries(&user, Some((policy, resource.as_str())), &scope).await?;
+        result.value.extend(deletion.collect_errors_into(&mut result.errors));
+    }
+    result.value.sort_by_key(|applied| (applied.broker.clone(), applied.change == Change::Unchanged));
+    result.value.dedup_by(|later, first| later.broker == first.broker);
+    result.errors.dedup();
+    print_applied(&description, result, out)?;
+    warn_if_still_allowed(&user, &pattern, actions_of(&entries, Effect::Allow), &scope, admin, out).await;
+    Ok(())
+}
+
+/// Returns a user's entries for `resource` on all brokers that respond. The change reports the others.
+async fn entries_for(user: &str, resource: &str, scope: &Scope, admin: &AdminClient) -> Result<Vec<AclEntry>, Error> {
+    let variants = admin.users(Some(user), scope).await?.value;
+    Ok(variants.into_iter().flat_map(|user| user.entries).filter(|entry| entry.resource == resource).collect())
+}
+
+/// Returns the names of the actions on which `entries` have this effect, with `All` spelled out.
+fn actions_of<'a>(entries: impl IntoIterator<Item = &'a AclEntry>, effect: Effect) -> BTreeSet<&'static str> {
+    use mqcontainer_auth::Action::{All, Create, Delete, Get, List, Pub, Sub, Update};
+    let entries = entries.into_iter().filter(|entry| entry.decision == effect.name());
+    let listed: BTreeSet<&str> = entries.flat_map(|entry| &entry.actions).map(String::as_str).collect();
+    let names = [Pub, Sub, Create, Update, Delete, Get, List].map(|action| action.name());
+    names.into_iter().filter(|name| listed.contains(name) || listed.contains(All.name())).collect()
+}
+
+/// Warns if another entry, or the user's type, still grants one of the `revoked` actions. Java brokers do not say.
+async fn warn_if_still_allowed(
+    user: &str,
+    resource: &ResourcePattern,
+    revoked: BTreeSet<&str>,
+    scope: &Scope,
+    admin: &AdminClient,
+    out: &mut Output,
+) {
+    // The brokers explain only single resources. A prefix stands for the name that equals it.
+    let (ResourcePattern::Literal(kind, name) | ResourcePattern::Prefix(kind, name)) = resource else { return };
+    let resource = ResourcePattern::Literal(*kind, name.clone()).to_string();
+    for action in revoked {
+        let query = ExplainRequest { username: user, resource: &resource, action, source_ip: None };
+        let Ok(explanations) = admin.explain_access(&query, scope).await else { return };
+        if let Some(allowed) = explanations.value.iter().find(|explanation| explanation.is_allowed) {
+            out.note(format_args!(
+                "warning: {user} may still {action} {resource} on {}: {}",
+                allowed.broker, allowed.reason
+            ));
+            return;
+        }
+    }
 }
 
 async fn explain(arguments: Explain, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
