@@ -3,9 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use procfs::process::MountInfo;
 use rustix::fs::{IFlags, ioctl_getflags};
 
 use super::disk::DeviceId;
+use super::mounts;
 use super::space_pool::{BTRFS, file_system_kind};
 
 /// Returns whether new files in `dir` are on Btrfs and are copied on write. A directory that does not exist yet will
@@ -29,26 +31,24 @@ pub(super) struct Mount {
 
 impl Mount {
     /// Returns the Btrfs mount that holds the canonical `path`.
-    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     pub(super) fn holding(path: &Path) -> Option<Mount> {
-        Mount::find(&String::from_utf8_lossy(&fs::read("/proc/self/mountinfo").ok()?), path)
+        Mount::find(mounts::mounts(), path)
     }
 
-    /// `mounts` has lines such as `72 52 0:44 /s /mnt rw - btrfs /dev/sda rw,nodatacow`.
-    fn find(mounts: &str, path: &Path) -> Option<Mount> {
+    fn find(mounts: Vec<MountInfo>, path: &Path) -> Option<Mount> {
+        // `procfs` keeps the kernel's escapes in mount points.
         let escape = |text: String, special: char| text.replace(special, &format!("\\{:03o}", u32::from(special)));
         let escaped =
             PathBuf::from(['\\', ' ', '\t', '\n'].into_iter().fold(path.to_string_lossy().into_owned(), escape));
-        let lines =
-            mounts.lines().filter(|line| line.contains(" - btrfs ")).map(|line| line.split(' ').collect::<Vec<_>>());
         // Of several mounts at one point, `max_by_key` returns the last, which hides the others.
-        let fields = lines
-            .filter(|fields| fields.get(4).is_some_and(|point| escaped.starts_with(point)))
-            .max_by_key(|fields| fields[4].len())?;
-        let (major, minor) = fields[2].split_once(':')?;
+        let mount = mounts
+            .into_iter()
+            .filter(|mount| mount.fs_type == "btrfs" && escaped.starts_with(&mount.mount_point))
+            .max_by_key(|mount| mount.mount_point.as_os_str().len())?;
+        let (major, minor) = mount.majmin.split_once(':')?;
         Some(Mount {
             device: DeviceId(rustix::fs::makedev(major.parse().ok()?, minor.parse().ok()?)),
-            copies_on_write: fields.last()?.split(',').all(|option| option != "nodatacow"),
+            copies_on_write: !mount.super_options.contains_key("nodatacow"),
         })
     }
 }
@@ -63,16 +63,17 @@ mod tests {
                       21 20 0:31 / /my\\040data rw shared:1 - btrfs /dev/sdb rw\n\
                       22 21 0:32 / /my\\040data rw - btrfs /dev/sdc rw\n\
                       23 20 0:32 /b /srv rw - btrfs /dev/sdc rw\n";
-        let minor = |path: &str| rustix::fs::minor(Mount::find(mounts, Path::new(path)).unwrap().device.0);
+        let minor =
+            |path: &str| rustix::fs::minor(Mount::find(mounts::parse(mounts), Path::new(path)).unwrap().device.0);
         assert_eq!(["/my data/a", "/srv/log", "/srv2"].map(minor), [32, 32, 30]);
-        assert_eq!(Mount::find("", Path::new("/a")), None);
+        assert_eq!(Mount::find(Vec::new(), Path::new("/a")), None);
     }
 
     #[test]
     fn only_the_mount_option_disables_copy_on_write() {
         let mounts = "20 1 0:30 / / rw - btrfs /dev/sda rw,subvol=/nodatacow\n\
                       21 20 0:31 / /srv rw - btrfs /dev/sdb rw,nodatasum,nodatacow,subvol=/\n";
-        let copies = |path: &str| Mount::find(mounts, Path::new(path)).unwrap().copies_on_write;
+        let copies = |path: &str| Mount::find(mounts::parse(mounts), Path::new(path)).unwrap().copies_on_write;
         assert_eq!(["/var/log", "/srv/log"].map(copies), [true, false]);
     }
 }

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use procfs::process::{FDTarget, LimitValue, Process, all_processes};
+
 /// The file descriptor usage of a process on this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FdUsage {
@@ -17,18 +19,28 @@ impl FdUsage {
     #[must_use]
     pub fn for_process_holding(file: &Path) -> Option<FdUsage> {
         let file = fs::canonicalize(file).ok()?;
-        fs::read_dir("/proc").ok()?.flatten().find_map(|process| FdUsage::if_process_holds(&process.path(), &file))
+        all_processes().ok()?.flatten().find_map(|process| FdUsage::if_process_holds(&process, &file))
     }
 
-    /// Returns the usage of the process whose `/proc` directory is `process_dir`, if it has `file` open.
-    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
-    fn if_process_holds(process_dir: &Path, file: &Path) -> Option<FdUsage> {
-        let descriptors = || fs::read_dir(process_dir.join("fd")).into_iter().flatten().flatten();
-        descriptors().find(|descriptor| fs::read_link(descriptor.path()).is_ok_and(|target| target == file))?;
-        let limits = fs::read_to_string(process_dir.join("limits")).ok()?;
-        let values = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
-        // The first column is the soft limit. It is not a number if it reads `unlimited`.
-        let limit = values.split_whitespace().next()?.parse().unwrap_or(u64::MAX);
-        Some(FdUsage { count: descriptors().count() as u64, limit })
+    fn if_process_holds(process: &Process, file: &Path) -> Option<FdUsage> {
+        let targets = Vec::from_iter(process.fd().ok()?.flatten().map(|descriptor| descriptor.target));
+        targets.iter().find(|target| matches!(target, FDTarget::Path(path) if path == file))?;
+        let limit = match process.limits().ok()?.max_open_files.soft_limit {
+            LimitValue::Value(limit) => limit,
+            LimitValue::Unlimited => u64::MAX,
+        };
+        Some(FdUsage { count: targets.len() as u64, limit })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_is_found_while_it_has_the_file_open() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let usage = FdUsage::for_process_holding(file.path()).unwrap();
+        assert!(0 < usage.count && usage.count < usage.limit, "{usage:?}");
     }
 }

@@ -33,6 +33,7 @@ mod host_name;
 mod local_address;
 pub mod mailbox;
 mod memory_guard;
+mod mounts;
 mod objects;
 mod operator_file;
 mod output;

@@ -441,12 +441,8 @@ struct SyncfsBehavior {
 /// Returns whether the device is mounted as ext4, whose `syncfs` flushes the device's cache. Elsewhere, `syncfs` cannot
 /// replace an fsync of each file. On ext2 it never flushes that cache, and on XFS it skips the flush if the journal is
 /// clean. On Btrfs it is much slower, and on stacked file systems such as overlayfs it loses errors.
-#[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
 fn is_ext4(device: u64) -> bool {
-    let number = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
-    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    // An example line: "36 35 98:0 /mnt1 /mnt2 rw,noatime master:1 - ext4 /dev/root rw"
-    mounts.lines().any(|mount| mount.split(' ').nth(2) == Some(&number) && mount.contains(" - ext4 "))
+    super::mounts::mount_of(device).is_some_and(|mount| mount.fs_type == "ext4")
 }
 
 /// Returns whether sysfs shows that the ext4 file system on the device has a journal.

@@ -5,7 +5,9 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{StatVfsMountFlags, major, minor, statvfs};
+use rustix::fs::{StatVfsMountFlags, statvfs};
+
+use super::mounts::mount_of;
 
 /// The directories that `ProtectHome=yes` covers with an empty directory that has no permissions.
 const HOME_DIRS: [&str; 3] = ["/home", "/root", "/run/user"];
@@ -41,14 +43,8 @@ pub(super) fn needs_read_write_path(path: &Path) -> bool {
 }
 
 /// Returns whether the file system of `path` is itself read-only, for example after a disk error.
-#[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
 fn is_file_system_read_only(path: &Path) -> io::Result<bool> {
-    let device = path.metadata()?.dev();
-    let device = format!("{}:{}", major(device), minor(device));
-    // The third field of a line is the device, and the last one has the options of the file system.
-    let mounts = std::fs::read_to_string("/proc/self/mountinfo")?;
-    let mount = mounts.lines().find(|line| line.split(' ').nth(2) == Some(&device));
-    Ok(mount.and_then(|line| line.rsplit(' ').next()?.split(',').next()) == Some("ro"))
+    Ok(mount_of(path.metadata()?.dev()).is_some_and(|mount| mount.super_options.contains_key("ro")))
 }
 
 /// Adds the cause and its remedy to the `error` of reading `path`, if `ProtectHome=yes` hides that file.

@@ -14,6 +14,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use procfs::FromRead;
+use procfs::process::{Schedstat, Stat};
 use rustix::process::{Pid, getpriority_process, setpriority_process};
 use thread_priority::{
     NormalThreadSchedulePolicy as Policy, ThreadId, ThreadPriority, ThreadPriorityOsValue, ThreadSchedulePolicy,
@@ -134,15 +136,13 @@ fn set_priority(thread: ThreadId, priority: Priority) -> io::Result<()> {
 }
 
 fn read_times(thread: Pid) -> io::Result<ThreadTimes> {
-    let read = |name| std::fs::read_to_string(format!("/proc/self/task/{}/{name}", thread.as_raw_pid()));
-    parse_times(&read("schedstat")?, &read("stat")?).ok_or_else(|| io::Error::other("unknown format in /proc"))
-}
-
-fn parse_times(schedstat: &str, stat: &str) -> Option<ThreadTimes> {
-    let mut nanos = schedstat.split(' ').map(|field| field.parse().ok().map(Duration::from_nanos));
-    // The state follows the thread's name, which is in parentheses and may contain any character.
-    let (_, after_name) = stat.rsplit_once(") ")?;
-    Some(ThreadTimes { run: nanos.next()??, wait: nanos.next()??, is_runnable: after_name.starts_with('R') })
+    let path = |name: &str| format!("/proc/self/task/{}/{name}", thread.as_raw_pid());
+    let times = Schedstat::from_file(path("schedstat")).map_err(io::Error::other)?;
+    Ok(ThreadTimes {
+        run: Duration::from_nanos(times.sum_exec_runtime),
+        wait: Duration::from_nanos(times.run_delay),
+        is_runnable: Stat::from_file(path("stat")).map_err(io::Error::other)?.state == 'R',
+    })
 }
 
 #[cfg(test)]
@@ -177,12 +177,5 @@ mod tests {
         while read().run == before.run {
             assert!(start.elapsed() < Duration::from_secs(60), "the run time does not grow");
         }
-    }
-
-    #[test]
-    fn the_name_of_a_thread_is_not_taken_for_its_state() {
-        let times = parse_times("7 9 2\n", "41 (a) R (b) S 1 41").unwrap();
-        assert_eq!((times.run.as_nanos(), times.wait.as_nanos(), times.is_runnable), (7, 9, false));
-        assert!(parse_times("7\n", "41 (a) R 1").is_none());
     }
 }
