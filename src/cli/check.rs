@@ -1,7 +1,6 @@
 //! `mqcontainer check`: validates a configuration without starting it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::process::ExitCode;
 
 use mqcontainer_config::{ClusterFile, Config, HostChoice, HostEnv, with_stand_in_secrets};
@@ -15,12 +14,13 @@ use crate::container;
 /// Runs the `check` subcommand, which validates the configuration, its store directories, its TLS files and the
 /// archive's bucket.
 pub(super) fn check(file: ConfigFile<'_>, skips_bucket: bool) -> ExitCode {
-    let mut host_env = host_env_for_check(file);
-    if let Some(cluster) = read_cluster_file(file, &host_env) {
+    let mut host_env = container::host_env();
+    if let Ok(main_file) = file.read(&host_env)
+        && let Some(cluster) = main_file.cluster(&host_env)
+    {
         let has_host = matches!(file.host, HostChoice::Named(_)) || cluster.has_local_host(&host_env);
         if !has_host {
-            let content = (host_env.read)(file.path()).unwrap_or_default();
-            host_env = with_stand_in_secrets(host_env, &String::from_utf8_lossy(&content));
+            host_env = with_stand_in_secrets(host_env, main_file.text());
         }
         let warnings = match check_hosts(&cluster, file, has_host, &host_env) {
             Ok(warnings) => warnings,
@@ -78,7 +78,9 @@ fn check_hosts(
             }
             Err(errors) => {
                 for error in errors.0 {
-                    if has_host && error.depends_on_machine(host_env) {
+                    if has_host
+                        && file.read(host_env).is_ok_and(|main_file| error.depends_on_machine(main_file, host_env))
+                    {
                         logs::print_warning(&format!("the host {name} was not fully checked: {error}"));
                     } else {
                         hosts_by_error.entry(error.to_string()).or_default().push(name);
@@ -98,7 +100,7 @@ fn check_hosts(
 
 /// Runs `check --expand`.
 pub(super) fn expand(file: ConfigFile<'_>) -> ExitCode {
-    let host_env = host_env_for_check(file);
+    let host_env = container::host_env();
     let config = match load_config(file, &host_env) {
         Ok((config, _)) => config,
         Err(errors) => return report_config_errors(&errors),
@@ -107,16 +109,6 @@ pub(super) fn expand(file: ConfigFile<'_>) -> ExitCode {
         Some(text) => print(&text),
         None => fail(&"--expand needs a cluster file, which has a table [hosts]", EXIT_CONFIG),
     }
-}
-
-/// Returns an environment that reads `file` only once, because it may be a pipe.
-fn host_env_for_check(file: ConfigFile<'_>) -> HostEnv {
-    let host_env = container::host_env();
-    let main_path = file.path().to_owned();
-    let Ok(content) = (host_env.read)(&main_path) else { return host_env };
-    let original = host_env.read;
-    let read = move |path: &Path| if path == main_path.as_path() { Ok(content.clone()) } else { original(path) };
-    HostEnv { read: Box::new(read), ..host_env }
 }
 
 /// Loads the TLS files in the same way as at startup, and returns the first problem.

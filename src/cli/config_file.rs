@@ -3,9 +3,10 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
+use std::sync::OnceLock;
 
 use mqcontainer_config::{
-    ClusterFile, Config, Errors, HostChoice, HostEnv, OTHER_DOMAIN_WARNING, RemoteConfig, Warnings,
+    ClusterFile, Config, Errors, HostChoice, HostEnv, MainFile, OTHER_DOMAIN_WARNING, RemoteConfig, Warnings,
 };
 use mqcontainer_env::TlsMode;
 use mqcontainer_observe::logs;
@@ -23,11 +24,24 @@ const DEFAULT_CONFIG_FILE: &str = "container.toml";
 pub(super) struct ConfigFile<'a> {
     pub(super) path: Option<&'a Path>,
     pub(super) host: HostChoice<'a>,
+    /// Filled on first use, because many commands need no file.
+    pub(super) parsed: &'a OnceLock<Result<MainFile, Errors>>,
 }
 
 impl<'a> ConfigFile<'a> {
     pub(super) fn path(self) -> &'a Path {
         self.path.unwrap_or(Path::new(DEFAULT_CONFIG_FILE))
+    }
+
+    /// Returns the given file, or else `DEFAULT_CONFIG_FILE`, or else the built-in configuration.
+    pub(super) fn read(self, host_env: &HostEnv) -> Result<&'a MainFile, Errors> {
+        let parsed = self.parsed.get_or_init(|| match MainFile::read(self.path(), host_env) {
+            Err(error) if self.path.is_none() && error.kind() == io::ErrorKind::NotFound => {
+                Ok(MainFile::parse(Path::new(mqcontainer_config::BUILT_IN_NAME), super::BUILT_IN.as_bytes()))
+            }
+            read => read.map_err(|error| Errors::unreadable(self.path(), &error)),
+        });
+        parsed.as_ref().map_err(Errors::clone)
     }
 
     /// Lets a command that only needs to reach the cluster run on a machine that is none of its hosts.
@@ -36,20 +50,9 @@ impl<'a> ConfigFile<'a> {
     }
 }
 
-/// Loads the given configuration file, or else `DEFAULT_CONFIG_FILE`, or else the built-in configuration.
+/// Loads the configuration of the chosen host.
 pub(super) fn load_config(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<(Config, Warnings), Errors> {
-    let path = file.path();
-    let Configuration { config, warnings } = match (host_env.read)(path) {
-        Err(error) if file.path.is_none() && error.kind() == io::ErrorKind::NotFound => Configuration::read(
-            Path::new(mqcontainer_config::BUILT_IN_NAME),
-            super::BUILT_IN.as_bytes(),
-            file.host,
-            host_env,
-        )?,
-        read => {
-            Configuration::read(path, &read.map_err(|error| Errors::unreadable(path, &error))?, file.host, host_env)?
-        }
-    };
+    let Configuration { config, warnings } = Configuration::load(file.read(host_env)?, file.host, host_env)?;
     if matches!(file.host, HostChoice::Named(_)) && config.cluster_host.is_none() {
         let place = mqcontainer_config::SourceLocation { file: config.main_file().into(), line: 1 };
         let what = "--host needs a cluster file, which has a table [hosts]; name one with -c".to_owned();
@@ -74,8 +77,7 @@ pub(super) fn for_server(loaded: (Config, Warnings)) -> Result<(Config, Warnings
 }
 
 pub(super) fn read_cluster_file(file: ConfigFile<'_>, host_env: &HostEnv) -> Option<ClusterFile> {
-    let path = file.path();
-    ClusterFile::read(path, &(host_env.read)(path).ok()?, host_env)
+    file.read(host_env).ok()?.cluster(host_env)
 }
 
 /// Loads the configuration of a command that works on this machine's stores, and names its host on stderr.
@@ -94,7 +96,7 @@ pub(super) fn load_for_stores(file: ConfigFile<'_>, host_env: &HostEnv) -> Resul
 fn load_on_any_machine(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<RemoteConfig, Errors> {
     match load_config(file, host_env) {
         Ok((config, warnings)) => Ok(RemoteConfig { config, warnings, credentials_error: None }),
-        Err(errors) => RemoteConfig::load(file.path(), file.host, &errors, host_env).ok_or(errors),
+        Err(errors) => RemoteConfig::load(file.read(host_env)?, file.host, &errors, host_env).ok_or(errors),
     }
 }
 

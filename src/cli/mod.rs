@@ -15,7 +15,7 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -156,7 +156,8 @@ pub fn main() -> ExitCode {
     let host = arguments.host.as_deref().map_or(HostChoice::Local, HostChoice::Named);
     let dev_config = dev::enclosing_config().filter(|_| arguments.command.as_ref().is_some_and(Command::follows_dev));
     let path = config_after_bench(&matches).or(arguments.config.as_deref()).or(dev_config.as_deref());
-    let file = ConfigFile { path, host };
+    let parsed = OnceLock::new();
+    let file = ConfigFile { path, host, parsed: &parsed };
     let log_filter = arguments.log.as_deref();
     if arguments.config.is_some() && matches!(arguments.command, Some(Command::Mqadmin(_))) {
         logs::print_warning(&"mqadmin ignores the file of -c; name its cluster with -n or NAMESRV_ADDR");
@@ -286,7 +287,7 @@ fn reload_all(arguments: &reload::Arguments, file: ConfigFile<'_>, log_filter: O
         return fail(&"--all acts on every host, so it cannot be used with --host", EXIT_FAILED);
     }
     let host_env = container::host_env();
-    let container = |host: HostChoice<'_>| container_of(ConfigFile { path: file.path, host }, &host_env);
+    let container = |host: HostChoice<'_>| container_of(ConfigFile { host, ..file }, &host_env);
     let containers = match read_cluster_file(file, &host_env) {
         Some(cluster) => cluster.host_names().map(|name| container(HostChoice::Named(name))).collect(),
         // This reports the errors of an invalid file. The command refuses a valid one of another kind.
@@ -344,8 +345,7 @@ fn run_bench(mut arguments: bench::Arguments, file: ConfigFile<'_>, log_filter: 
             return fail(&"bench colocated measures all hosts of the file: omit --host", EXIT_FAILED);
         }
         let host_env = container::host_env();
-        let content = (host_env.read)(path).map_err(|error| Errors::unreadable(path, &error));
-        match content.and_then(|content| mqcontainer_config::Config::load_brokers_by_host(path, &content, &host_env)) {
+        match file.read(&host_env).and_then(|file| file.load_brokers_by_host(&host_env)) {
             Ok(hosts) => arguments.set_measured_file(path, hosts),
             Err(errors) => return report_config_errors(&errors),
         }
@@ -423,11 +423,14 @@ fn run_standby(arguments: &standby::Arguments, file: ConfigFile<'_>) -> ExitCode
             container_of(file.or_any_host(), &host_env).map(|local| standby::verify(verify, &local.cluster, &host_env))
         }
         standby::Command::Promote(promote) => load_for_stores(file, &host_env).and_then(|config| {
-            let site = standby::Site { path: file.path(), config: &config, host_env: &host_env };
+            let site =
+                standby::Site { path: file.path(), file: file.read(&host_env)?, config: &config, host_env: &host_env };
             Ok(standby::promote(promote, &site, &container_of(file, &host_env)?))
         }),
-        standby::Command::Drill(drill) => load_config(file, &host_env).map(|(config, _)| {
-            standby::drill(drill, &standby::Site { path: file.path(), config: &config, host_env: &host_env })
+        standby::Command::Drill(drill) => load_config(file, &host_env).and_then(|(config, _)| {
+            let site =
+                standby::Site { path: file.path(), file: file.read(&host_env)?, config: &config, host_env: &host_env };
+            Ok(standby::drill(drill, &site))
         }),
     };
     outcome.map_or_else(|errors| report_config_errors(&errors), shell_exit_code)

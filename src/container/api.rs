@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use mqcontainer_config::{Config, Errors, HostChoice, HostEnv, Warning, Warnings};
+use mqcontainer_config::{Config, Errors, HostChoice, HostEnv, MainFile, Warning, Warnings};
 
 use super::process::fd_budget;
 use super::{BrokerStatus, Container, NameServer, StartError, State, environment, host_env};
@@ -38,8 +38,8 @@ impl Configuration {
     /// Returns every problem found, with file and line.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Configuration, Errors> {
         let (path, host_env) = (path.as_ref(), host_env());
-        let content = (host_env.read)(path).map_err(|error| Errors::unreadable(path, &error))?;
-        let configuration = Configuration::read(path, &content, HostChoice::Local, &host_env)?;
+        let file = MainFile::read(path, &host_env).map_err(|error| Errors::unreadable(path, &error))?;
+        let configuration = Configuration::load(&file, HostChoice::Local, &host_env)?;
         configuration.config.check_exposure()?;
         Ok(configuration)
     }
@@ -49,22 +49,17 @@ impl Configuration {
     /// # Errors
     /// Returns every problem found, with its line.
     pub fn from_text(text: &str) -> Result<Configuration, Errors> {
-        let mut configuration =
-            Configuration::read(Path::new("container.toml"), text.as_bytes(), HostChoice::Local, &host_env())?;
+        let file = MainFile::parse(Path::new("container.toml"), text.as_bytes());
+        let mut configuration = Configuration::load(&file, HostChoice::Local, &host_env())?;
         configuration.config.check_exposure()?;
         configuration.config.mark_as_text();
         Ok(configuration)
     }
 
-    /// Parses `content`, which was read from `path`, and also warns about brokers without a NameServer and about ports
-    /// that access control does not cover.
-    pub(crate) fn read(
-        path: &Path,
-        content: &[u8],
-        host: HostChoice<'_>,
-        host_env: &HostEnv,
-    ) -> Result<Configuration, Errors> {
-        let (config, mut warnings) = Config::load_host(path, content, host, host_env)?;
+    /// Loads `file`, and also warns about brokers without a NameServer and about ports that access control does not
+    /// cover.
+    pub(crate) fn load(file: &MainFile, host: HostChoice<'_>, host_env: &HostEnv) -> Result<Configuration, Errors> {
+        let (config, mut warnings) = file.load(host, host_env)?;
         config.warn_unregistered(&mut warnings);
         config.warn_unauthenticated_ports(&mut warnings);
         Ok(Configuration { config, warnings })

@@ -115,8 +115,8 @@ pub(super) fn write(dir: &Path, ports: &Ports, arguments: &Arguments) -> io::Res
 /// Loads that file without the environment variables, which are meant for other servers.
 pub(super) fn load(file: &Path) -> Result<Configuration, Error> {
     let host_env = HostEnv { var: Box::new(|_| None), ..host_env() };
-    let content = (host_env.read)(file).map_err(Error::Store)?;
-    let mut configuration = Configuration::read(file, &content, HostChoice::Local, &host_env)?;
+    let file = mqcontainer_config::MainFile::read(file, &host_env).map_err(Error::Store)?;
+    let mut configuration = Configuration::load(&file, HostChoice::Local, &host_env)?;
     if let Some(proxy) = &mut configuration.config.proxy {
         proxy.configures_on_first_use = true;
     }

@@ -39,6 +39,25 @@ fn a_file_may_have_natural_spellings_and_no_break_spaces() {
     run_with_file("d.toml", "[[topic]]\nname\u{a0}= 't'\nretention = '2 weeks'", "definitions check d.toml").ok();
 }
 
+/// A pipe can be read only once.
+#[test]
+fn each_command_reads_its_file_once() {
+    let file = "[hosts]\na = { id = 0, address = '127.0.0.2' }\ns = { id = 9, address = '127.0.0.3', standby = true }\n\
+        [namesrv]\nhosts = ['a']\n[[broker]]\nhosts = ['a']\nbrokerName = 'b'\nlistenPort = 10911\n\
+        enableDLegerCommitLog = true\nstorePathRootDir = 'missing'\n";
+    let dir = tempfile::tempdir().unwrap();
+    let run = |line: &str| {
+        let mut command = isolated(paths::program());
+        command.args(line.split(' ')).args(["-c", "/dev/stdin"]).current_dir(&dir);
+        Exited::run(&mut command, file.replace('\n', "\r").as_bytes())
+    };
+    run("check").ok();
+    run("check --host a").ok();
+    run("check --expand --host s").ok();
+    // The store is looked for after the new file has been derived.
+    run("standby promote --host s --dry-run").expect(2, "missing does not exist");
+}
+
 #[test]
 fn errors_show_an_accepted_form() {
     for (line, advice) in [

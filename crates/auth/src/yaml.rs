@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use granit_parser::{ErrorKind, Event, Parser, ScalarStyle, StrInput};
+use mqcontainer_env::{TextError, check_decoded};
 
 /// Deepest nesting of lists and maps. Java's limit is 50.
 const DEPTH_MAX: usize = 64;
@@ -27,6 +28,12 @@ pub struct YamlError {
     pub line: usize,
     /// What is wrong, without the location.
     pub reason: String,
+}
+
+impl From<TextError> for YamlError {
+    fn from(error: TextError) -> YamlError {
+        YamlError { line: error.line, reason: error.reason.to_owned() }
+    }
 }
 
 /// A value of a document. An alias shares the value that it refers to.
@@ -75,6 +82,10 @@ impl Member<'_> {
 impl<'a> Node<'a> {
     /// Parses a file with at most one document that has content.
     pub fn parse(text: &'a str) -> Result<Rc<Node<'a>>, YamlError> {
+        // The parser could take a zero byte for the end of the file.
+        if text.contains('\0') {
+            check_decoded(text, 1)?;
+        }
         let mut reader = Reader { events: Parser::new_from_str(text), anchors: BTreeMap::new(), expanded_bytes: 0 };
         let mut root = Rc::new(Node { line: 1, content: Content::Map(Vec::new()) });
         while let Some(Measured { node, .. }) = reader.next_node(0)? {
@@ -200,6 +211,7 @@ impl<'a> Reader<'a> {
             }
             Event::Scalar { value, style, tag, .. } => {
                 self.count(line, depth, value.len())?;
+                check_decoded(&value, line)?;
                 let is_plain = matches!(style, ScalarStyle::Plain { .. })
                     && !tag.is_some_and(|tag| tag.is_yaml_core_schema_tag("str"));
                 (Content::Scalar { text: value, is_plain }, 0)

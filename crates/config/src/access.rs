@@ -10,10 +10,10 @@ use mqcontainer_auth::{Credentials, Secret};
 use mqcontainer_protocol::json;
 use serde_json::{Map, Value as Json, json};
 
-use super::encoding::decode_yaml_text;
 use super::error::Error;
 use super::host_env::HostEnv;
 use super::keys::Section;
+use super::pasted_text::yaml_text;
 use super::quotas;
 use super::resolve::Diagnostics;
 use super::rules::normalize_path;
@@ -181,7 +181,7 @@ pub(super) fn read_tools_credentials(values: &mut Values, host_env: &HostEnv, di
         return;
     }
     let content = (host_env.read)(&conf_dir(host_env).join("tools.yml")).ok();
-    match content.and_then(|content| credentials_as_json(&decode_yaml_text(&content))) {
+    match content.and_then(|content| credentials_as_json(&yaml_text(&content))) {
         Some(text) => {
             values
                 .entries

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use mqcontainer_env::Disk;
 
-use super::{BrokerAccess, decode_yaml_text};
+use super::BrokerAccess;
+use super::pasted_text::yaml_text;
 
 /// Maximum number of files and directories below `acl.directory`. The limit also stops the search in a cycle of
 /// symbolic links.
@@ -25,7 +26,7 @@ impl BrokerAccess {
         }
         let read = |path: PathBuf| {
             let content = disk.read(&path).map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
-            Ok((path.display().to_string(), decode_yaml_text(&content).into_owned()))
+            Ok((path.display().to_string(), yaml_text(&content)))
         };
         paths.into_iter().map(read).collect()
     }

@@ -1,34 +1,32 @@
 //! The brokers of every host of a file, for a command that neither runs them nor connects to them.
 
-use std::path::Path;
-
 use super::checked::Config;
-use super::cluster_file::{self, ClusterFile, HostChoice};
-use super::error::{Errors, SourceLocation};
+use super::cluster_file::{self, HostChoice};
+use super::error::Errors;
 use super::host_env::HostEnv;
 use super::keys::{Kind, Section};
-use super::load::{build, read_document};
+use super::load::build;
+use super::main_file::MainFile;
 use super::raw::Document;
 use super::resolve::Diagnostics;
 
-impl Config {
+impl MainFile {
     /// Returns a configuration for each host of a cluster file, or a single one for another file. It omits the tables
     /// and keys that name secrets, certificates or a bucket, which this machine or this user may lack, so it must not
     /// be used to start a server.
     ///
     /// # Errors
     /// Returns the problems of the first host that has any.
-    #[doc(hidden)]
-    pub fn load_brokers_by_host(file: &Path, content: &[u8], host_env: &HostEnv) -> Result<Vec<Config>, Errors> {
-        let file_start = SourceLocation { file: file.into(), line: 1 };
+    pub fn load_brokers_by_host(&self, host_env: &HostEnv) -> Result<Vec<Config>, Errors> {
         let load = |host: HostChoice<'_>| {
             let mut diagnostics = Diagnostics::default();
-            let config = read_document(&file_start, content, host_env, &mut diagnostics.errors)
-                .and_then(|document| cluster_file::expand(document, content, host, host_env, &mut diagnostics))
-                .and_then(|document| build(&file_start, &without_secrets(document), host_env, &mut diagnostics));
+            let config = self
+                .document(host_env, &mut diagnostics.errors)
+                .and_then(|document| cluster_file::expand(document, host, host_env, &mut diagnostics))
+                .and_then(|document| build(&self.start(), &without_secrets(document), host_env, &mut diagnostics));
             diagnostics.errors.into_result(config)
         };
-        match ClusterFile::read(file, content, host_env) {
+        match self.cluster(host_env) {
             Some(cluster) => cluster.host_names().map(|name| load(HostChoice::Named(name))).collect(),
             None => Ok(vec![load(HostChoice::Any)?]),
         }

@@ -12,7 +12,7 @@ use super::host_env::HostEnv;
 use super::java_server::JavaOptions;
 use super::raw::{Document, RawTable};
 use super::rules::normalize_path;
-use super::{BUILT_IN_NAME, Config, HostChoice};
+use super::{BUILT_IN_NAME, Config, HostChoice, MainFile};
 use crate::advice::Advice;
 
 /// The key that lists the broker files in a Java container's configuration.
@@ -108,15 +108,13 @@ impl Config {
             return None;
         }
         let file = &declarations.file;
-        let content = (host_env.read)(file).map_err(|error| Errors::unreadable(file, &error));
+        let file = MainFile::read(file, host_env).map_err(|error| Errors::unreadable(file, &error));
         let host = self.cluster_host.as_ref().map_or(HostChoice::Local, |host| HostChoice::Named(&host.name));
-        Some(content.and_then(|content| Config::load_host(file, &content, host, host_env)).map(
-            |(config, mut warnings)| {
-                config.warn_unregistered(&mut warnings);
-                config.warn_unauthenticated_ports(&mut warnings);
-                (config, warnings)
-            },
-        ))
+        Some(file.and_then(|file| file.load(host, host_env)).map(|(config, mut warnings)| {
+            config.warn_unregistered(&mut warnings);
+            config.warn_unauthenticated_ports(&mut warnings);
+            (config, warnings)
+        }))
     }
 
     /// Records that the configuration was not read from a file, so that no file of the same name is taken for it.

@@ -268,6 +268,14 @@ fn section_or_spelling_hint(nearest: &Option<&'static str>, elsewhere: &Option<&
     elsewhere.map_or_else(|| spelling_hint(nearest), |section| format!(", it belongs in {section}"))
 }
 
+impl Error {
+    /// Creates the error for a line of `file` that could not be decoded.
+    pub(crate) fn not_text(file: &Arc<Path>, error: mqcontainer_env::TextError) -> Error {
+        let place = SourceLocation { file: Arc::clone(file), line: error.line };
+        Error::Syntax { place, message: error.reason.to_owned() }
+    }
+}
+
 /// All errors from loading a configuration, sorted by file and line. Never empty when returned as an error.
 #[derive(Clone, Debug, Default, PartialEq, Eq, thiserror::Error)]
 pub struct Errors(pub Vec<Error>);

@@ -6,15 +6,16 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mqcontainer_env::decode_text;
+
 use super::checked::Config;
-use super::encoding::decode_properties_text;
 use super::error::{Error, Errors, SourceLocation, Warnings};
 use super::file_kind::is_toml;
 use super::host_env::HostEnv;
 use super::keys::Section;
 use super::load::{build, document_for_section};
 use super::metrics_port::DEFAULT_METRICS_PORT;
-use super::properties::read_properties;
+use super::properties::parse_properties_file;
 use super::proxy_json::read_json;
 use super::raw::{Document, RawEntry, RawTable, RawValue};
 use super::resolve::Diagnostics;
@@ -146,7 +147,7 @@ fn read_table(file: Option<&Path>, is_json: bool, host_env: &HostEnv, errors: &m
     let location = start_of_file(file);
     let Some(file) = file else { return Some(RawTable { location, entries: Vec::new() }) };
     let content = (host_env.read)(file).map_err(|error| errors.0.extend(Errors::unreadable(file, &error).0)).ok()?;
-    let text = decode_properties_text(&content);
+    let text = decode_text(&content);
     if is_json {
         return read_json(&location.file, &text, host_env, errors);
     }
@@ -157,7 +158,8 @@ fn read_table(file: Option<&Path>, is_json: bool, host_env: &HostEnv, errors: &m
         errors.push(Error::Syntax { place: location, message });
         return None;
     }
-    Some(variables::expand(read_properties(&location.file, &text), host_env))
+    let table = parse_properties_file(&location.file, &text).map_err(|error| errors.push(error)).ok()?;
+    Some(variables::expand(table, host_env))
 }
 
 fn apply_overrides(overrides: &[Override], table: &mut RawTable) {

@@ -15,7 +15,8 @@
 //! docs/reference/configuration.md are based on those declarations. Loading does not stop at the first problem, but
 //! reports each one with its file and line. Options are immutable once built.
 //!
-//! `cluster_file` first turns a file with `[hosts]` into the tables of one host.
+//! `main_file` reads and parses the file of a command, once. `cluster_file` turns a file with `[hosts]` into the
+//! tables of one host.
 //!
 //! `diff` compares a running configuration with its file for `mqcontainer reload`, and `risks` lists the changes that
 //! need a confirmation.
@@ -42,7 +43,6 @@ mod controller;
 mod data_dirs;
 mod declarations;
 mod diff;
-mod encoding;
 mod error;
 mod exposure;
 mod file_kind;
@@ -53,6 +53,7 @@ mod java_store;
 pub mod keys;
 mod likely_mistakes;
 mod load;
+mod main_file;
 mod memory_limit;
 mod metrics_port;
 mod name_servers;
@@ -104,12 +105,12 @@ pub use cluster_file::{
 pub use cluster_file::{DrillSite, promoted_file};
 pub use data_dirs::DefaultDataDir;
 pub use diff::KeyChange;
-pub use encoding::{UTF8_BYTE_ORDER_MARK, decode as decode_text, decode_yaml_text};
 pub use error::{Error, Errors, PathCollision, SourceLocation, Warning, Warnings};
 #[doc(hidden)]
 pub use exposure::access_remedies;
 pub use host_env::{HostEnv, ReadFile, Variable};
 pub use java_server::{JavaOptions, JavaServer, Override};
+pub use main_file::MainFile;
 pub use memory_limit::memory_limit;
 pub use metrics_port::MetricsAddress;
 pub use properties::properties_text;
@@ -119,8 +120,7 @@ pub use secrets::{is_reference as is_secret_reference, with_stand_in_secrets};
 pub use summary::summary;
 pub use tls::Tls;
 pub use toml_memory::check_toml_memory;
-pub use update::rewrite_content;
-pub use update::{Change, rewrite};
+pub use update::{Change, rewrite_content};
 pub use update_request::BrokerUpdate;
 pub use values::Value;
 pub use variables::has_shell_substitution;

@@ -8,22 +8,24 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mqcontainer_env::decode_text;
+
 use super::checked::{ArchiveTable, Broker, Config, Container, ContainerPorts, Controller, Http, Namesrv};
-use super::cluster_file::{self, HostChoice};
+use super::cluster_file::HostChoice;
 use super::conflict_index::ConflictIndex;
 use super::declarations::{BrokerDeclaration, BrokerDeclarations};
 use super::diff::WrittenKeys;
-use super::encoding::decode_properties_text;
 use super::error::{Error, Errors, SourceLocation, Warnings};
-use super::file_kind::{detect_section, is_toml};
+use super::file_kind::detect_section;
 use super::host_env::HostEnv;
 use super::java_paths::use_java_paths_that_hold_data;
 use super::java_server::{JavaServer, NO_FILE};
 use super::java_store::check_layout_keys;
 use super::keys::{Kind, Section};
+use super::main_file::MainFile;
 use super::name_servers::{container_with_name_servers, proxy_with_name_servers, warn_overridden_name_servers};
-use super::properties::read_properties;
-use super::raw::{Document, RawEntry, RawTable, RawValue, read_toml};
+use super::properties::{parse_properties_file, read_properties};
+use super::raw::{Document, RawEntry, RawTable, RawValue};
 use super::reachability::warn_unreachable_brokers;
 use super::resolve::{
     Diagnostics, broker_default, check_default_cluster_id, container_default, namesrv_default, resolve,
@@ -58,11 +60,7 @@ pub(super) const STANDALONE_BROKER_CONTAINER_KEYS: [&str; 10] = [
 ];
 
 impl Config {
-    /// Loads the `content` of `file` and every file that it refers to. For a properties file, the keys determine
-    /// whether it configures a container, broker, NameServer or Controller.
-    ///
-    /// # Errors
-    /// Returns every problem found, sorted by file and line.
+    /// Parses the `content` of `file`, and loads it for this machine as [`MainFile::load`] does.
     pub fn load(file: &Path, content: &[u8], host_env: &HostEnv) -> Result<(Config, Warnings), Errors> {
         Config::load_host(file, content, HostChoice::Local, host_env)
     }
@@ -74,15 +72,7 @@ impl Config {
         host: HostChoice<'_>,
         host_env: &HostEnv,
     ) -> Result<(Config, Warnings), Errors> {
-        let mut diagnostics = Diagnostics::default();
-        let file: Arc<Path> = file.into();
-        let file_start = SourceLocation { file, line: 1 };
-        let document = read_document(&file_start, content, host_env, &mut diagnostics.errors);
-        let document =
-            document.and_then(|document| cluster_file::expand(document, content, host, host_env, &mut diagnostics));
-        let config = document.and_then(|document| build(&file_start, &document, host_env, &mut diagnostics));
-        let config = diagnostics.errors.into_result(config)?;
-        Ok((config, diagnostics.warnings))
+        MainFile::parse(file, content).load(host, host_env)
     }
 
     /// Loads a broker from a `.conf` file on top of this configuration's `[defaults]`, for ADD_BROKER (902). Use
@@ -123,39 +113,20 @@ impl Config {
     }
 }
 
-/// Reads the tables of a main file in any of its formats.
-pub(super) fn read_document(
-    file_start: &SourceLocation,
-    content: &[u8],
-    host_env: &HostEnv,
-    errors: &mut Errors,
-) -> Option<Document> {
-    let (file, text) = (&file_start.file, decode_properties_text(content));
-    let with_tls_keys = |document| tls::gather_java_keys(document, file_start, host_env);
-    let document = if proxy::is_json(file, &text) {
-        proxy::document_from_json(file, &text, host_env, errors).map(with_tls_keys)
-    } else if is_toml(file, &text) {
-        read_toml(file, content, host_env, errors)
-    } else {
-        let document = document_from_properties(variables::expand(read_properties(file, &text), host_env));
-        document.map_err(|error| errors.push(error)).ok().map(with_tls_keys)
-    };
-    document.map(controller::split_from_namesrv)
-}
-
 /// Reads the file that an ADD_BROKER request names, which can be any file on the machine. A binary file is refused,
 /// because an attacker could otherwise send configuration lines in a message body and then name the commit log file. A
 /// file without broker keys is refused because it may hold a secret, which the warnings about unknown keys would quote.
 fn read_requested_conf(path: &Path, host_env: &HostEnv) -> Result<RawTable, Error> {
     let unreadable = |reason: String| Error::Unreadable { place: None, path: path.to_owned(), reason };
     let content = (host_env.read)(path).map_err(|error| unreadable(error.to_string()))?;
-    let text = decode_properties_text(&content);
-    let table = read_properties(&path.into(), &text);
-    let has_broker_key = table.entries.iter().any(|entry| Section::Broker.knows(&entry.key));
-    if text.contains('\0') || !(has_broker_key || table.entries.is_empty()) {
-        let place = table.location;
-        return Err(Error::Syntax { place, message: "this is not a broker's configuration file".to_owned() });
+    let (file, text): (Arc<Path>, _) = (path.into(), decode_text(&content));
+    let is_foreign =
+        |table: &RawTable| !table.entries.is_empty() && table.entries.iter().all(|it| !Section::Broker.knows(&it.key));
+    if text.contains('\0') || is_foreign(&read_properties(&file, &text)) {
+        let message = "this is not a broker's configuration file in UTF-8".to_owned();
+        return Err(Error::Syntax { place: SourceLocation { file, line: 1 }, message });
     }
+    let table = parse_properties_file(&file, &text)?;
     // Another file, such as the log, may quote a request, whose sender could then read the environment.
     let is_conf = path.extension().is_some_and(|extension| extension == "conf" || extension == "properties");
     Ok(if is_conf { variables::expand(table, host_env) } else { table })
@@ -271,6 +242,7 @@ pub(super) fn build(
         brokers,
         cluster_host: document.cluster_host.clone(),
         listed_hosts: document.listed_hosts.clone(),
+        admin_addresses: document.admin_addresses.clone(),
         replica_hosts: document.replica_hosts.clone(),
         declarations,
         defaults,
@@ -503,19 +475,11 @@ pub(super) fn read_conf(
     host_env: &HostEnv,
     errors: &mut Errors,
 ) -> Option<RawTable> {
-    match (host_env.read)(path) {
-        Ok(content) => {
-            Some(variables::expand(read_properties(&path.into(), &decode_properties_text(&content)), host_env))
-        }
-        Err(error) => {
-            errors.push(Error::Unreadable {
-                place: referenced_at.cloned(),
-                path: path.to_owned(),
-                reason: error.to_string(),
-            });
-            None
-        }
-    }
+    let unreadable =
+        |reason: String| Error::Unreadable { place: referenced_at.cloned(), path: path.to_owned(), reason };
+    let content = (host_env.read)(path).map_err(|error| unreadable(error.to_string()));
+    let table = content.and_then(|content| parse_properties_file(&path.into(), &decode_text(&content)));
+    Some(variables::expand(table.map_err(|error| errors.push(error)).ok()?, host_env))
 }
 
 fn build_broker(

@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use mqcontainer_env::decode_text;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -72,13 +73,21 @@ pub fn plain_json(text: &str) -> Cow<'_, str> {
     text.chars().map(replace).collect()
 }
 
-/// Replaces a special space directly after the first colon of a line, where YAML requires an ordinary one.
-pub fn plain_yaml(text: &str) -> String {
-    let repair = |line: &str| {
-        let (key, rest) = line.split_once(':')?;
-        Some(format!("{key}: {}", rest.strip_prefix(is_special_space)?.trim_start_matches(is_special_space)))
-    };
-    text.split_inclusive('\n').map(|line| repair(line).unwrap_or_else(|| line.to_owned())).collect()
+/// Decodes a YAML file, and replaces the special spaces where YAML requires ordinary ones: in the indentation, after a
+/// list's dash, and after the first colon of a line.
+pub fn yaml_text(content: &[u8]) -> String {
+    let mut plain = String::with_capacity(content.len());
+    for line in decode_text(content).split_inclusive('\n') {
+        let rest = line.trim_start_matches(|it| it == ' ' || it == '-' || is_special_space(it));
+        // A space without width does not indent.
+        let indentation = line[..line.len() - rest.len()].chars().filter(|it| it.is_ascii() || it.is_whitespace());
+        plain.extend(indentation.map(|it| if it.is_ascii() { it } else { ' ' }));
+        match rest.split_once(':').filter(|(_, value)| value.starts_with(is_special_space)) {
+            Some((key, value)) => plain.extend([key, ": ", value.trim_start_matches(is_special_space)]),
+            None => plain.push_str(rest),
+        }
+    }
+    plain
 }
 
 /// Returns the message of a syntax error in `text`, with the accepted form if the mistake is a common one. It never

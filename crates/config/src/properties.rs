@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use mqcontainer_protocol::properties_text::{self, Entry, lines};
+use mqcontainer_env::{TextError, check_decoded, decode_text, split_utf8_mark};
+use mqcontainer_protocol::properties_text::{self, Entry};
 
-use super::error::SourceLocation;
+use super::error::{Error, SourceLocation};
 use super::raw::{PropertiesEntryInfo, RawEntry, RawTable, RawValue};
 
 /// Formats `key=value` lines for the responses to GET_BROKER_CONFIG (26) and GET_NAMESRV_CONFIG (319).
@@ -15,7 +16,22 @@ pub fn properties_text(values: &BTreeMap<String, String>) -> String {
     values.iter().map(|(key, value)| format!("{}={}\n", escape_key(key), escape_value(value))).collect()
 }
 
-/// Parses a properties file. Parsing never fails: a line with only a key has an empty value, and an invalid `\u` escape
+/// Parses the decoded text of a properties file. Only comments may have bytes that are not UTF-8.
+pub(crate) fn parse_properties_file(file: &Arc<Path>, text: &str) -> Result<RawTable, Error> {
+    // Converting from the file's real encoding, such as GBK, would change the directory that a path names.
+    const NOT_UTF_8: &str = "not UTF-8; to keep the paths and passwords that Java reads, convert the file with `iconv \
+                             -f latin1 -t utf8`, or write each byte above 127 as \\u00XX";
+    for Entry { key, value, first_line, .. } in entries(text) {
+        let written = key + &value;
+        if let Err(error) = check_decoded(&written, first_line) {
+            let reason = if written.contains('\0') { error.reason } else { NOT_UTF_8 };
+            return Err(Error::not_text(file, TextError { reason, ..error }));
+        }
+    }
+    Ok(read_properties(file, text))
+}
+
+/// Parses properties. Parsing never fails: a line with only a key has an empty value, and an invalid `\u` escape
 /// becomes U+FFFD. All values are trimmed at both ends, whereas Java trims string values but not numbers or booleans.
 pub(crate) fn read_properties(file: &Arc<Path>, text: &str) -> RawTable {
     let location = |line| SourceLocation { file: file.clone(), line };
@@ -31,23 +47,40 @@ pub(crate) fn read_properties(file: &Arc<Path>, text: &str) -> RawTable {
     RawTable { location: location(1), entries: entries.collect() }
 }
 
-/// Returns `text` with `key` set to `value`, by replacing the last line that sets it or appending a line. All other
-/// lines are preserved, whereas Java rewrites the whole file and loses its comments.
-#[must_use]
-pub fn with_value(text: &str, key: &str, value: &str) -> String {
-    let ending = if text.contains("\r\n") { "\r\n" } else { "\n" };
+/// Returns the file `content` with `key` set to `value`, by replacing the last line that sets it or appending a line.
+/// All other lines keep their bytes, so comments in any encoding survive, whereas Java rewrites the whole file without
+/// them. A file in UTF-16, which Java cannot read, is converted to UTF-8.
+pub(crate) fn with_value(content: &[u8], key: &str, value: &str) -> Vec<u8> {
+    let text = decode_text(content);
+    let existing = entries(&text).filter(|entry| unescape(&entry.key) == key).last();
+    if existing.as_ref().is_some_and(|existing| unescape(&existing.value).trim() == value) {
+        return content.to_owned();
+    }
+    let (mark, body) = split_utf8_mark(content).unwrap_or((b"".as_slice(), text.as_bytes()));
+    let mut lines = lines_with_endings(body);
+    let ending = lines.first().copied().and_then(ending_of).unwrap_or("\n");
+    let keeps_last_line = existing.as_ref().is_none_or(|existing| existing.last_line < lines.len());
+    if keeps_last_line && lines.last().is_some_and(|line| ending_of(line).is_none()) {
+        lines.push(ending.as_bytes());
+    }
     let line = format!("{key}={}{ending}", escape_non_ascii(&escape_value(value)));
-    let existing = entries(text).filter(|entry| unescape(&entry.key) == key).last();
-    let mut lines: Vec<String> = lines(text).map(|line| format!("{line}{ending}")).collect();
     match existing {
-        Some(existing) if unescape(&existing.value).trim() == value => return text.to_owned(),
-        Some(existing) => drop(lines.splice(existing.first_line - 1..existing.last_line, [line])),
+        Some(existing) => drop(lines.splice(existing.first_line - 1..existing.last_line, [line.as_bytes()])),
         // A backslash at the end of the text would continue the last value onto the new line, so insert an empty line
         // between them.
-        None if text.trim_end_matches(['\r', '\n']).ends_with('\\') => lines.extend([ending.to_owned(), line]),
-        None => lines.push(line),
+        None if text.trim_end_matches('\n').ends_with('\\') => lines.extend([ending.as_bytes(), line.as_bytes()]),
+        None => lines.push(line.as_bytes()),
     }
-    lines.concat()
+    [mark, lines.concat().as_slice()].concat()
+}
+
+/// Splits `content` into the lines that its decoded text has.
+fn lines_with_endings(content: &[u8]) -> Vec<&[u8]> {
+    content.chunk_by(|byte, next| *byte != b'\n' && (*byte != b'\r' || *next == b'\n')).collect()
+}
+
+fn ending_of(line: &[u8]) -> Option<&'static str> {
+    ["\r\n", "\n", "\r"].into_iter().find(|ending| line.ends_with(ending.as_bytes()))
 }
 
 /// Splits `text` into entries. Any Unicode whitespace before a key or a value is dropped, because text copied from a
@@ -160,14 +193,29 @@ mod tests {
             ("regionId", "# keep me\ndeleteWhen=04\nnamesrvAddr=a;\\\n  b\nbrokerId=0\nregionId=X\n"),
         ];
         for (key, expected) in cases {
-            assert_eq!(with_value(text, key, "X"), expected);
+            assert_eq!(with_value(text.as_bytes(), key, "X"), expected.as_bytes());
         }
+    }
+
+    #[test]
+    fn other_lines_keep_their_bytes() {
+        let check = |before: &[u8], after: &[u8]| assert_eq!(with_value(before, "a", "X"), after, "{before:?}");
+        check(b"# \xd6\xd0\xce\xc4\r\na=1\r\n# \xe9\n", b"# \xd6\xd0\xce\xc4\r\na=X\r\n# \xe9\n");
+        check(b"\xef\xbb\xbfa=1\r# \xd6\r", b"\xef\xbb\xbfa=X\r# \xd6\r");
+        check(b"b=1\r\nc=2", b"b=1\r\nc=2\r\na=X\r\n");
+        check(b"b=1\\\r", b"b=1\\\r\ra=X\r");
+        check(b"b=1\\\n", b"b=1\\\n\na=X\n");
+    }
+
+    #[test]
+    fn utf_16_is_saved_as_utf_8() {
+        assert_eq!(with_value(b"\xff\xfe#\0\x2d\x4e\n\0", "a", "X"), "#\u{4e2d}\na=X\n".as_bytes());
     }
 
     #[test]
     fn a_written_value_round_trips() {
         let value = "C:\\store\n=#!: x\u{e9}\u{1F600}";
-        let text = with_value("", "regionId", value);
+        let text = decode_text(&with_value(b"", "regionId", value));
         assert_entries(&text, &[("regionId", value, 1)]);
     }
 }

@@ -3,14 +3,12 @@
 //! A `RawTable` holds the unvalidated keys of one table or file, and a `Document` holds all tables of a configuration.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use mqcontainer_env::{ClientAuth, TlsMode};
+use mqcontainer_env::{ClientAuth, TlsMode, decode_text};
 use mqcontainer_protocol::typed_text::is_keyword;
 
 use super::Tls;
 use super::checked::{Container, Proxy};
-use super::encoding::decode_properties_text;
 use super::error::{Error, Errors, SourceLocation};
 use super::host_env::HostEnv;
 use super::keys::Section;
@@ -41,13 +39,7 @@ pub(crate) fn is_proxy_only(document: &Document) -> bool {
 
 /// Builds a document from a Proxy's JSON file. As with Java's `mqproxy`, the process runs a Proxy and, if `proxyMode`
 /// is `local`, a broker.
-pub(crate) fn document_from_json(
-    file: &Arc<Path>,
-    text: &str,
-    host_env: &HostEnv,
-    errors: &mut Errors,
-) -> Option<Document> {
-    let table = read_json(file, text, host_env, errors)?;
+pub(crate) fn document_from_json(table: RawTable, host_env: &HostEnv, errors: &mut Errors) -> Option<Document> {
     let mut document = Document::default();
     if is_local_mode(&table) {
         let home = PathBuf::from((host_env.var)("ROCKETMQ_HOME").unwrap_or_default());
@@ -150,7 +142,7 @@ pub fn build(
 fn read_include(location: &SourceLocation, path: &str, host_env: &HostEnv, errors: &mut Errors) -> Option<RawTable> {
     let path = resolve_relative_to(location, path);
     match (host_env.read)(&path) {
-        Ok(content) => read_json(&path.into(), &decode_properties_text(&content), host_env, errors),
+        Ok(content) => read_json(&path.into(), &decode_text(&content), host_env, errors),
         Err(error) => {
             errors.push(Error::Unreadable { place: Some(location.clone()), path, reason: error.to_string() });
             None

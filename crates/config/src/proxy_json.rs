@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use mqcontainer_env::check_decoded;
 use mqcontainer_protocol::json;
 use serde_json::{Map, Value as Json};
 
@@ -14,15 +15,20 @@ use super::pasted_text::plain_json;
 use super::raw::{PropertiesEntryInfo, RawEntry, RawTable, RawValue, line_number_at};
 use super::variables;
 
-/// Parses the text of an `rmq-proxy.json`.
+/// Parses the decoded text of an `rmq-proxy.json`, and expands its variables.
 pub(super) fn read_json(file: &Arc<Path>, text: &str, host_env: &HostEnv, errors: &mut Errors) -> Option<RawTable> {
+    Some(variables::expand(parse_json(file, text).map_err(|error| errors.push(error)).ok()?, host_env))
+}
+
+/// Like [`read_json`], without the variables. Only comments may have bytes that are not UTF-8.
+pub(super) fn parse_json(file: &Arc<Path>, text: &str) -> Result<RawTable, Error> {
     let location = |line: usize| SourceLocation { file: Arc::clone(file), line: line.max(1) };
     let text = plain_json(&without_comments(text)).into_owned();
+    check_decoded(&text, 1).map_err(|error| Error::not_text(file, error))?;
     // If both parsers fail, the error of the strict one is reported, because it has the line.
     let object = serde_json::from_str(&text).or_else(|error| json::from_request(text.as_bytes()).map_err(|_| error));
-    let object: Map<String, Json> = object
-        .map_err(|error| errors.push(Error::Syntax { place: location(error.line()), message: error.to_string() }))
-        .ok()?;
+    let object: Map<String, Json> =
+        object.map_err(|error| Error::Syntax { place: location(error.line()), message: error.to_string() })?;
     let entries = object.iter().filter_map(|(written, value)| {
         let key = find_key(written);
         let name = key.map_or(written.as_str(), |key| key.name);
@@ -38,7 +44,7 @@ pub(super) fn read_json(file: &Arc<Path>, text: &str, host_env: &HostEnv, errors
             properties_info: Some(PropertiesEntryInfo::default()),
         })
     });
-    Some(variables::expand(RawTable { location: location(1), entries: entries.collect() }, host_env))
+    Ok(RawTable { location: location(1), entries: entries.collect() })
 }
 
 /// Finds a key of the Proxy. Java's JSON parser has long ignored case, dashes and underscores in keys, and Java's

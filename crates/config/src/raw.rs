@@ -5,18 +5,15 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
+use mqcontainer_env::check_decoded;
 use toml::Spanned;
 use toml::de::{DeInteger, DeString, DeTable, DeValue};
 
-use super::cluster_file::ClusterHost;
-use super::encoding::decode;
+use super::cluster_file::{self, ClusterHost};
 use super::error::{Error, Errors, SourceLocation};
-use super::host_env::HostEnv;
 use super::java_server::JavaOptions;
 use super::keys::{Section, nearest};
-use super::pasted_text::{explain_toml_error, plain_toml};
-use super::toml_memory::check_toml_memory;
-use super::variables;
+use super::pasted_text::explain_toml_error;
 
 /// A value as it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -126,10 +123,14 @@ pub(crate) struct ListedReplica {
 pub struct Document {
     /// `[hosts]`, until the cluster file has been expanded.
     pub hosts: Option<RawTable>,
+    /// The checksum of a cluster file, until it has been expanded.
+    pub(crate) file_digest: String,
     /// The host for which a cluster file has been expanded.
     pub(crate) cluster_host: Option<ClusterHost>,
     /// The names of all hosts of that file.
     pub(crate) listed_hosts: Vec<mqcontainer_protocol::body::hosts::ListedHost>,
+    /// The addresses of their admin ports, by name.
+    pub(crate) admin_addresses: std::collections::BTreeMap<String, String>,
     /// The replicas that a cluster file places on the other hosts, by broker name.
     pub(crate) listed_replicas: std::collections::BTreeMap<String, Vec<ListedReplica>>,
     /// The brokers for which a cluster file names no HA mode.
@@ -162,6 +163,28 @@ pub struct Document {
     pub java_options: Option<JavaOptions>,
 }
 
+impl Document {
+    /// Iterates over the tables that a TOML file can have.
+    pub(crate) fn tables_mut(&mut self) -> impl Iterator<Item = &mut RawTable> {
+        let Document {
+            hosts,
+            container,
+            http,
+            proxy,
+            namesrv,
+            controller,
+            security,
+            tls,
+            archive,
+            defaults,
+            brokers,
+            ..
+        } = self;
+        let single = [hosts, container, http, proxy, namesrv, controller, security, tls, archive, defaults];
+        single.into_iter().flatten().chain(brokers)
+    }
+}
+
 const TABLES: [&str; 11] = [
     "container",
     "http",
@@ -191,22 +214,9 @@ fn suggest_table(unknown: &str) -> Option<&'static str> {
 }
 
 /// Splits a TOML file into its tables and adds any problems to `errors`. Returns `None` on a syntax error.
-pub(crate) fn read_toml(file: &Arc<Path>, content: &[u8], host_env: &HostEnv, errors: &mut Errors) -> Option<Document> {
-    let text = match decode(content) {
-        Ok(text) => text,
-        Err(valid_up_to) => {
-            let location = SourceLocation { file: file.clone(), line: line_number_at(content, valid_up_to) };
-            errors.push(Error::Syntax { place: location, message: "not UTF-8".to_owned() });
-            return None;
-        }
-    };
-    if let Err(message) = check_toml_memory(&text) {
-        errors.push(Error::Syntax { place: SourceLocation { file: file.clone(), line: 1 }, message });
-        return None;
-    }
-    let text = &*plain_toml(&text);
+pub(crate) fn parse_toml(file: &Arc<Path>, text: &str, errors: &mut Errors) -> Option<Document> {
     let line_ends = text.match_indices('\n').map(|(offset, _)| offset).collect();
-    let source = TomlSource { file, text, line_ends, host_env };
+    let source = TomlSource { file, text, line_ends };
     let (root, parse_errors) = DeTable::parse_recoverable(text);
     if !parse_errors.is_empty() {
         // Stop here: checking what the parser recovered after a syntax error would only produce spurious errors.
@@ -244,6 +254,14 @@ pub(crate) fn read_toml(file: &Arc<Path>, content: &[u8], host_env: &HostEnv, er
             _ => errors.push(source.wrong_form_error(name, "a table in square brackets")),
         }
     }
+    // An editor that cannot decode a byte saves U+FFFD for it, which would make a path another one.
+    for entry in document.tables_mut().flat_map(|table| &table.entries) {
+        let error = entry.value.texts().iter().find_map(|text| check_decoded(text, entry.location.line).err());
+        errors.0.extend(error.map(|error| Error::not_text(file, error)));
+    }
+    if document.hosts.is_some() {
+        document.file_digest = cluster_file::digest(&document);
+    }
     Some(document)
 }
 
@@ -258,7 +276,6 @@ struct TomlSource<'a> {
     text: &'a str,
     /// The offsets of the line feeds in `text`. Counting them for each key would take quadratic time.
     line_ends: Vec<usize>,
-    host_env: &'a HostEnv,
 }
 
 impl TomlSource<'_> {
@@ -305,7 +322,7 @@ impl TomlSource<'_> {
         let mut entries = Vec::new();
         self.flatten("", table, &mut entries);
         entries.sort_by_key(|entry| entry.location.line);
-        variables::expand(RawTable { location: self.location(start), entries }, self.host_env)
+        RawTable { location: self.location(start), entries }
     }
 
     /// Appends the keys of `table` and of its sub-tables to `entries`, as dotted keys that start with `prefix`.
@@ -329,7 +346,7 @@ impl TomlSource<'_> {
 
 /// Returns the key for a name with "DLedger", which Java's keys misspell as "DLeger". Properties files have no such
 /// aliases: Java ignores them, so honoring one would change the HA mode of an existing broker.
-fn java_spelling(name: &str) -> Option<&'static str> {
+pub(crate) fn java_spelling(name: &str) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
     let (before, after) = name.split_once("dledger")?;
     let misspelled = format!("{before}dleger{after}");

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mqcontainer_auth::Secret;
+use mqcontainer_env::decode_exact_text;
 
 use super::error::{Error, SourceLocation};
 use super::host_env::HostEnv;
@@ -91,7 +92,7 @@ fn resolve_reference(
             path: path.into(),
             reason: error.to_string(),
         })?;
-        String::from_utf8(content).map_err(|_| invalid(&format!("the file {path} is not UTF-8 text")))?
+        decode_exact_text(&content).map_err(|error| invalid(&format!("{path}: {error}")))?
     } else if let Some(name) = text.strip_prefix(ENV_PREFIX) {
         (host_env.var)(name).ok_or_else(|| invalid(&format!("the environment variable {name} is not set")))?
     } else {

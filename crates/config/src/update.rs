@@ -13,7 +13,6 @@
 use std::path::{Path, PathBuf};
 
 use super::checked::{Broker, Container, Controller, Namesrv};
-use super::encoding;
 use super::error::{Error, Errors};
 use super::java_server::NO_FILE;
 use super::keys::{Key, Kind, Section};
@@ -141,26 +140,13 @@ impl Namesrv {
     }
 }
 
-/// Returns `text`, the contents of the `.conf` at `file`, with the changes for that file applied.
+/// Returns `content`, the bytes of the `.conf` at `file`, with the changes for that file applied.
 #[must_use]
-pub fn rewrite(text: &str, file: &Path, changes: &[Change]) -> String {
+pub fn rewrite_content(content: &[u8], file: &Path, changes: &[Change]) -> Vec<u8> {
     changes
         .iter()
         .filter(|change| change.file.as_deref() == Some(file))
-        .fold(text.to_owned(), |text, change| with_value(&text, change.key, &change.to))
-}
-
-/// Like [`rewrite`], for the bytes of the file. A file in ISO-8859-1 stays in that encoding, because Java would misread
-/// the non-ASCII paths and names in a converted file.
-pub fn rewrite_content(content: &[u8], file: &Path, changes: &[Change]) -> Vec<u8> {
-    let text = rewrite(&encoding::decode_properties_text(content), file, changes);
-    let bytes: Vec<u8> = match encoding::decode(content) {
-        Ok(_) => text.into_bytes(),
-        // The file is in ISO-8859-1. Every character fits in one byte, because new values are written in ASCII.
-        Err(_) => text.chars().filter_map(|character| u8::try_from(character).ok()).collect(),
-    };
-    let mark = encoding::UTF8_BYTE_ORDER_MARK;
-    if content.starts_with(mark) { [mark, bytes.as_slice()].concat() } else { bytes }
+        .fold(content.to_owned(), |content, change| with_value(&content, change.key, &change.to))
 }
 
 /// Returns whether a request that names this key is rejected, whatever the value. That includes secrets: setting a key

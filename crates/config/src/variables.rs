@@ -1,11 +1,14 @@
 //! Environment variables in values, and warnings about other shell syntax, which is taken literally.
 //!
-//! `${env:NAME}` is expanded as soon as a file has been parsed, so it works in the keys that name further files too.
+//! `${env:NAME}` is expanded before any value is used, so it works in the keys that name further files too.
 //! Requests do not pass through here: their senders could otherwise read the environment.
+
+use mqcontainer_env::decode_text;
 
 use super::error::SourceLocation;
 use super::host_env::HostEnv;
 use super::keys::{Kind, Section};
+use super::main_file::MainFile;
 use super::raw::{RawTable, RawValue};
 use super::secrets;
 use super::values::Value;
@@ -28,6 +31,11 @@ const REFERENCE_WARNING: &str = "is used as it is written, because only secrets 
 /// Expands `${env:NAME}` in a table that was read from a file. A placeholder stays if its variable is unset or empty,
 /// because that is an error only if the entry is used.
 pub(super) fn expand(mut table: RawTable, host_env: &HostEnv) -> RawTable {
+    expand_in_place(&mut table, host_env);
+    table
+}
+
+pub(super) fn expand_in_place(table: &mut RawTable, host_env: &HostEnv) {
     for entry in &mut table.entries {
         let texts = match &mut entry.value {
             RawValue::Text(text) => std::slice::from_mut(text),
@@ -40,7 +48,6 @@ pub(super) fn expand(mut table: RawTable, host_env: &HostEnv) -> RawTable {
             }
         }
     }
-    table
 }
 
 /// The key may still have the prefix of its table, as `security.secret_key` has in a Java file.
@@ -69,10 +76,14 @@ pub(super) fn first_unexpanded(value: &RawValue) -> Option<&str> {
 }
 
 /// Returns whether the line at `location` has `${env:NAME}` or `env:NAME`, so that its value depends on the machine.
-pub(super) fn is_used_at(location: &SourceLocation, host_env: &HostEnv) -> bool {
-    let content = (host_env.read)(&location.file).unwrap_or_default();
-    let text = String::from_utf8_lossy(&content);
-    text.lines().nth(location.line.saturating_sub(1)).is_some_and(|line| line.contains(secrets::ENV_PREFIX))
+pub(super) fn is_used_at(location: &SourceLocation, main_file: &MainFile, host_env: &HostEnv) -> bool {
+    let has_variable = |text: &str| {
+        text.lines().nth(location.line.saturating_sub(1)).is_some_and(|line| line.contains(secrets::ENV_PREFIX))
+    };
+    if *location.file == *main_file.path() {
+        return has_variable(main_file.text());
+    }
+    (host_env.read)(&location.file).is_ok_and(|included| has_variable(&decode_text(&included)))
 }
 
 /// Returns whether a shell would replace a part of `text` with a variable or with the output of a command.

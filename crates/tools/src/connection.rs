@@ -11,9 +11,9 @@ use clap::Args;
 use mqcontainer_admin::AdminClient;
 use mqcontainer_auth::yaml::{Node, YamlError};
 use mqcontainer_auth::{Credentials, Secret};
-use mqcontainer_config::pasted_text::plain_yaml;
+use mqcontainer_config::HostEnv;
+use mqcontainer_config::pasted_text::yaml_text;
 use mqcontainer_config::security_directory::{CA_CERTIFICATE_FILE, CONTAINER_SECRET_FILE, CONTAINER_USER};
-use mqcontainer_config::{HostEnv, decode_yaml_text};
 use mqcontainer_protocol::typed_text::boolean;
 use mqcontainer_remoting::{TlsClient, TlsClientOptions, TlsIdentity, Transport, address_server};
 
@@ -157,7 +157,7 @@ impl ConnectionFile {
 
     fn load(path: &Path, host: &HostEnv) -> Result<ConnectionFile, InvalidConnectionSettings> {
         match (host.read)(path) {
-            Ok(content) => ConnectionFile::parse(&decode_yaml_text(&content)).map_err(|error| unreadable(path, error)),
+            Ok(content) => ConnectionFile::parse(&yaml_text(&content)).map_err(|error| unreadable(path, error)),
             Err(error) if error.kind() == ErrorKind::IsADirectory => ConnectionFile::from_directory(path, host),
             Err(error) if error.kind() == ErrorKind::NotFound && path.file_name() == Some(path.as_os_str()) => {
                 let dir = user_directory(host);
@@ -172,17 +172,17 @@ impl ConnectionFile {
     fn from_directory(dir: &Path, host: &HostEnv) -> Result<ConnectionFile, InvalidConnectionSettings> {
         let path = dir.join(CONTAINER_SECRET_FILE);
         let secret = (host.read)(&path).map_err(|error| unreadable(&path, error))?;
+        let secret = mqcontainer_env::decode_exact_text(&secret).map_err(|error| unreadable(&path, error))?;
         Ok(ConnectionFile {
             access_key: Some(CONTAINER_USER.to_owned()),
-            secret_key: Some(String::from_utf8_lossy(&secret).trim().to_owned()),
+            secret_key: Some(secret.trim().to_owned()),
             tls_ca: Some(dir.join(CA_CERTIFICATE_FILE)),
             ..ConnectionFile::default()
         })
     }
 
     fn parse(content: &str) -> Result<ConnectionFile, YamlError> {
-        let content = plain_yaml(content);
-        let file = Node::parse(&content)?;
+        let file = Node::parse(content)?;
         // Ignoring a misspelled TLS key would silently switch off encryption or verification.
         let is_misspelled = |key: &str| key.to_lowercase().starts_with("tls") && !TLS_KEYS.contains(&key);
         if let Some(member) = file.members("the file")?.iter().find(|member| is_misspelled(member.key())) {

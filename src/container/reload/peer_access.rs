@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mqcontainer_admin::{AdminClient, Error};
 use mqcontainer_auth::{Credentials, Signature};
-use mqcontainer_config::{ClusterFile, Config, Security};
+use mqcontainer_config::{Config, Security};
 use mqcontainer_env::{TlsClient, TlsMode};
 use mqcontainer_protocol::body::restart::{CredentialPair, PeerAccess, PeerPolicy, TlsPolicy};
 use mqcontainer_protocol::command::Command;
@@ -48,15 +48,13 @@ impl Reloader {
             && process.tls.client == file.tls.client;
         let Some(host) = file.cluster_host.as_ref().filter(|_| !is_unchanged) else { return Ok(()) };
         let env = &self.shared.env;
-        let (host_env, disk) = (Arc::clone(&self.host_env), Arc::clone(&env.disk));
-        let (path, tls) = (file.main_file().to_owned(), file.tls.clone());
+        let (disk, tls) = (Arc::clone(&env.disk), file.tls.clone());
         let read = self.read_pool.run(move || {
-            let cluster = (host_env.read)(&path).ok().and_then(|text| ClusterFile::read(&path, &text, &host_env));
             let tls = tls.is_enabled.then(|| TlsClient::load(&tls.client, &*disk)).transpose();
-            let tls = tls.map_err(|error| Refusal::Unstartable(error.to_string()))?;
-            Ok((cluster.ok_or(Refusal::Outdated)?.admin_addresses(), tls))
+            tls.map_err(|error| Refusal::Unstartable(error.to_string()))
         });
-        let (mut peers, tls) = read.await.map_err(|error| Refusal::Invalid(error.to_string()))??;
+        let tls = read.await.map_err(|error| Refusal::Invalid(error.to_string()))??;
+        let mut peers = file.admin_addresses.clone();
         peers.remove(&host.name);
 
         let tasks = env.tasks.child();

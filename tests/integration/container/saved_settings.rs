@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use mqcontainer::internal;
-use mqcontainer_config::{Change, Config, rewrite};
+use mqcontainer_config::Config;
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
 
@@ -106,17 +106,4 @@ fn a_broker_with_a_local_proxy_refuses_to_change_its_name_servers() -> TestResul
     let errors = config.brokers[0].update("namesrvAddr=127.0.0.1:2").unwrap_err().to_string();
     assert!(errors.contains("the Proxy in this process would keep its NameServers"), "{errors}");
     Ok(())
-}
-
-#[test]
-fn a_new_line_has_the_ending_of_the_file_and_does_not_continue_the_last_value() {
-    let file = Path::new("a.conf");
-    let changes = [Change { key: "traceOn", from: "true".into(), to: "false".into(), file: Some(file.into()) }];
-    assert_eq!(rewrite("a=1\r\nb=2\r\n", file, &changes), "a=1\r\nb=2\r\ntraceOn=false\r\n");
-    assert_eq!(rewrite("a=1\\\n", file, &changes), "a=1\\\n\ntraceOn=false\n");
-}
-
-#[test]
-fn a_byte_order_mark_is_not_part_of_the_first_key_of_a_latin_1_file() {
-    assert_eq!(mqcontainer_config::text_of_properties(b"\xef\xbb\xbfa=1\n# \xd6"), "a=1\n# \u{d6}");
 }

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use mqcontainer_auth::possible_group_topic_pairs;
 use mqcontainer_config::StoreOptions;
-use mqcontainer_env::Disk;
+use mqcontainer_env::{Disk, decode_exact_text};
 use mqcontainer_protocol::body::topic::TopicConfig;
 use mqcontainer_protocol::ids::{Millis, QueueId, QueueOffset};
 use mqcontainer_protocol::json::JsonError;
@@ -43,9 +43,6 @@ use crate::tables::metadata::persistence::MetadataFile;
 use crate::tables::metadata::request_modes::RequestModes;
 use crate::tables::metadata::topics::Topics;
 use crate::tables::offsets::{ConsumerOffsets, TopicGroup};
-
-/// The byte order mark that some editors put at the start of a UTF-8 file. Java skips it too.
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// A metadata file that was missing, empty, corrupt or outdated at startup.
 #[derive(Debug, PartialEq, Eq)]
@@ -177,8 +174,9 @@ fn read_and_validate(disk: &dyn Disk, path: &Path, file: MetadataFile) -> std::i
         return Ok(FileContent::MissingOrEmpty(MISSING));
     }
     let mut content = disk.read(path)?;
-    if content.starts_with(BYTE_ORDER_MARK) {
-        content.drain(..BYTE_ORDER_MARK.len());
+    // The file may have been saved by an editor. If it is not text, the checks below describe the damage.
+    if let Ok(text) = decode_exact_text(&content) {
+        content = text.into_bytes();
     }
     // The file is empty if, apart from whitespace and zero bytes, it holds nothing or only `{}`.
     let text = content.iter().filter(|byte| !byte.is_ascii_whitespace() && **byte != 0);

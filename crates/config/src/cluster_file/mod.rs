@@ -17,22 +17,22 @@ mod tables;
 mod text;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use mqcontainer_protocol::body::hosts::ListedHost;
 use mqcontainer_protocol::host_port::HostPort;
 
 use super::checked::Config;
-use super::controller::split_from_namesrv;
 use super::error::{Errors, SourceLocation};
 use super::host_env::HostEnv;
-use super::raw::{Document, RawTable, read_toml};
+use super::main_file::MainFile;
+use super::raw::{Document, RawTable};
 use super::resolve::Diagnostics;
 use hosts::Host;
 pub use hosts::{HostChoice, MACHINE_NAME_VARIABLE, OTHER_DOMAIN_WARNING};
 pub use promotion::{DrillSite, promoted_file};
 pub use remote::RemoteConfig;
 use tables::{Placed, for_host, place, place_server};
+pub(super) use text::digest;
 
 /// A cluster file whose placement is valid. The other keys are validated when a host's configuration is built.
 pub struct ClusterFile {
@@ -75,18 +75,23 @@ impl Config {
     }
 }
 
-impl ClusterFile {
-    /// Returns `None` for another kind of file, and for one whose errors [`Config::load`] reports without a host.
-    pub fn read(file: &Path, content: &[u8], host_env: &HostEnv) -> Option<ClusterFile> {
+impl MainFile {
+    /// Returns `None` for another kind of file, and for one whose errors [`MainFile::load`] reports without a host.
+    pub fn cluster(&self, host_env: &HostEnv) -> Option<ClusterFile> {
+        if !self.has_hosts() {
+            return None;
+        }
         let mut errors = Errors::default();
-        let document = read_toml(&file.into(), content, host_env, &mut errors)?;
-        ClusterFile::new(split_from_namesrv(document), content, host_env, &mut errors)
+        let document = self.document(host_env, &mut errors)?;
+        ClusterFile::new(document, host_env, &mut errors)
     }
+}
 
-    fn new(mut document: Document, content: &[u8], host_env: &HostEnv, errors: &mut Errors) -> Option<ClusterFile> {
+impl ClusterFile {
+    fn new(mut document: Document, host_env: &HostEnv, errors: &mut Errors) -> Option<ClusterFile> {
         let host_table = document.hosts.take()?;
         let hosts = hosts::read(&host_table, errors)?;
-        let digest = text::digest(&host_table.location.file, content, errors)?;
+        let digest = std::mem::take(&mut document.file_digest);
         tables::check_host_keys(&document, &hosts, errors);
         let namesrvs = place_server(document.namesrv.take(), "[namesrv]", &hosts, errors);
         let proxies = place_server(document.proxy.take(), "[proxy]", &hosts, errors);
@@ -174,6 +179,7 @@ impl ClusterFile {
             brokers: self.groups.iter().filter_map(|group| placed(&group.replicas)).collect(),
             cluster_host: Some(ClusterHost { name: host.name.clone(), file_digest: self.digest.clone() }),
             listed_hosts: self.hosts.iter().map(|host| self.listing_of(host)).collect(),
+            admin_addresses: self.admin_addresses(),
             listed_replicas: self
                 .groups
                 .iter()
@@ -188,11 +194,9 @@ impl ClusterFile {
     }
 }
 
-/// Returns the document of the chosen host, or `document` itself if it is no cluster file. `content` is the file
-/// from which `document` was read.
+/// Returns the document of the chosen host, or `document` itself if it is no cluster file.
 pub(super) fn expand(
     document: Document,
-    content: &[u8],
     choice: HostChoice<'_>,
     host_env: &HostEnv,
     Diagnostics { errors, warnings }: &mut Diagnostics,
@@ -200,7 +204,7 @@ pub(super) fn expand(
     if document.hosts.is_none() {
         return Some(document);
     }
-    let file = ClusterFile::new(document, content, host_env, errors)?;
+    let file = ClusterFile::new(document, host_env, errors)?;
     let host = hosts::choose(&file.hosts, choice, host_env).map_err(|what| errors.report(&file.location, what)).ok()?;
     if matches!(choice, HostChoice::Local) {
         hosts::warn_of_other_domain(host, host_env, warnings);

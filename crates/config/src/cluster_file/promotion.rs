@@ -1,14 +1,22 @@
 //! The cluster file of a promoted standby: the same settings, with the standby as the only host.
 //!
-//! It edits the TOML values as they are written, so secrets and `${env:NAME}` stay what they were. Comments are lost.
+//! It edits the TOML values as they are written, so secrets and `${env:NAME}` stay what they were. The comments stay
+//! too. Those of removed settings move to the end of the file, where they do not seem to describe another setting.
 
 use std::path::Path;
 
-use toml::{Table, Value};
+use toml_edit::{Decor, DocumentMut, Item, RawString, TableLike, Value};
 
 use super::brokers::DLEDGER_KEY;
 use super::hosts::STANDBY_KEY;
-use super::tables::HOSTS_KEY;
+use super::tables::{HOSTS_KEY, split_override};
+use crate::main_file::MainFile;
+use crate::raw::java_spelling;
+
+/// Tables whose key `hosts` names the standby afterwards.
+const PLACED_TABLES: [&str; 3] = ["namesrv", "proxy", "defaults"];
+
+const REMOVED_COMMENTS_TITLE: &str = "# Comments of the settings that the promotion has removed:";
 
 /// Keys that name servers or members of the former site. The new file derives them again.
 const SITE_KEYS: [&str; 5] = ["namesrvAddr", "dLegerPeers", "preferredLeaderId", "raft.learners", "raft.standbys"];
@@ -44,78 +52,171 @@ pub struct DrillSite<'a> {
     pub dir: &'a Path,
 }
 
-/// Returns the cluster file `content` as it is after the promotion of `host`. For a `drill`, it also has none of the
+/// Returns the text of the cluster `file` as it is after the promotion of `host`. For a `drill`, it also has none of the
 /// original's addresses and directories, and no archive settings.
 ///
 /// # Errors
-/// The content is no TOML, or `host` is not one of its standbys.
-pub fn promoted_file(content: &str, host: &str, drill: Option<DrillSite<'_>>) -> Result<String, String> {
-    let mut file: Table = content.parse().map_err(|error: toml::de::Error| error.message().to_owned())?;
-    let entry = file.remove(HOSTS_KEY).and_then(|hosts| hosts.get(host)?.as_table().cloned());
-    let mut entry = entry.filter(|it| it.contains_key(STANDBY_KEY)).ok_or(format!("host {host} is no standby"))?;
-    entry.remove(STANDBY_KEY);
-    // DLedger groups need no Controller.
-    file.remove("controller");
-    for title in ["namesrv", "defaults"] {
-        file.entry(title).or_insert_with(|| Table::new().into());
+/// The file is no TOML, or `host` is not one of its standbys.
+pub fn promoted_file(file: &MainFile, host: &str, drill: Option<DrillSite<'_>>) -> Result<String, String> {
+    let mut file: DocumentMut =
+        file.text().parse().map_err(|error: toml_edit::TomlError| error.message().to_owned())?;
+    let mut editor = Editor { host, drill, removed_comments: Vec::new() };
+    let hosts = file.get_mut(HOSTS_KEY).and_then(Item::as_table_like_mut);
+    if !hosts.is_some_and(|hosts| editor.keep_only_standby(hosts)) {
+        return Err(format!("host {host} is no standby"));
     }
-    for (title, value) in &mut file {
-        for table in tables_in(value) {
-            keep_only_host(table, host, drill.is_some());
-            if ["namesrv", "proxy", "defaults"].contains(&title.as_str()) {
-                table.insert(HOSTS_KEY.to_owned(), vec![host].into());
-            }
-            // A planned switch makes the whole former site read-only.
-            if title == "defaults" {
-                table.remove("brokerPermission");
-                // The file may only have implied the mode, which a single host does not.
-                table.insert(DLEDGER_KEY.to_owned(), true.into());
-            }
-            if let Some((key, path)) = drill.and_then(|drill| drill_path(title, drill.dir)) {
-                table.insert(key.to_owned(), path.into());
-            }
+    // DLedger groups need no Controller.
+    for title in ["controller"].into_iter().chain(drill.map(|_| "archive")) {
+        let position = editor.removed_comments.len();
+        if let Some(table) = file.get_mut(title).and_then(Item::as_table_like_mut) {
+            editor.retain(table, "", &mut |_, _| false);
+        }
+        editor.remove(file.as_table_mut(), title, position);
+    }
+    for title in ["namesrv", "defaults"] {
+        file.entry(title).or_insert_with(toml_edit::table);
+    }
+    for (title, item) in file.iter_mut().filter(|(title, _)| title.get() != HOSTS_KEY) {
+        for table in tables_in(item) {
+            editor.edit_table(title.get(), table);
+        }
+        // A table without keys, such as `[http]`, still has an effect, but is printed only if it has a header.
+        if let Some(table) = item.as_table_mut().filter(|table| table.is_empty()) {
+            table.set_implicit(false);
+            table.set_dotted(false);
         }
     }
-    if let Some(drill) = drill {
-        entry.insert("address".to_owned(), drill.address.into());
-        file.remove("archive");
-    }
-    let tables = toml::to_string(&file).map_err(|error| error.to_string())?;
-    Ok(format!("[hosts]\n{host} = {}\n\n{tables}", Value::from(entry)))
+    Ok(match editor.removed_comments.as_slice() {
+        [] => file.to_string(),
+        comments => format!("{file}\n{REMOVED_COMMENTS_TITLE}\n{}\n", comments.join("\n")),
+    })
 }
 
 /// Returns a table, or the tables of an array such as `[[broker]]`.
-fn tables_in(value: &mut Value) -> Vec<&mut Table> {
-    match value {
-        Value::Array(values) => values.iter_mut().filter_map(Value::as_table_mut).collect(),
-        value => Vec::from_iter(value.as_table_mut()),
-    }
-}
-
-fn keep_only_host(table: &mut Table, host: &str, is_drill: bool) {
-    let machine_keys = if is_drill { &MACHINE_KEYS[..] } else { &[] };
-    let own = table.remove("on").and_then(|overrides| overrides.get(host)?.as_table().cloned());
-    for key in SITE_KEYS.iter().chain(machine_keys).chain(&ENTRY_KEYS).chain(&[HOSTS_KEY]) {
-        remove_key(table, key);
-    }
-    let mut own = own.unwrap_or_default();
-    SITE_KEYS.iter().chain(machine_keys).for_each(|key| remove_key(&mut own, key));
-    // These stay overrides, so that they do not apply to the hosts that are added later.
-    if !own.is_empty() {
-        table.insert("on".to_owned(), Table::from_iter([(host.to_owned(), own.into())]).into());
-    }
-}
-
-/// Removes a key, whether its dots are part of its name or stand for nested tables.
-fn remove_key(table: &mut Table, key: &str) {
-    table.remove(key);
-    if let Some((outer, rest)) = key.split_once('.')
-        && let Some(Value::Table(inner)) = table.get_mut(outer)
-    {
-        remove_key(inner, rest);
-        if inner.is_empty() {
-            table.remove(outer);
+fn tables_in(item: &mut Item) -> Vec<&mut dyn TableLike> {
+    match item {
+        Item::ArrayOfTables(tables) => tables.iter_mut().map(|table| table as &mut dyn TableLike).collect(),
+        Item::Value(Value::Array(values)) => {
+            values.iter_mut().filter_map(Value::as_inline_table_mut).map(|table| table as &mut dyn TableLike).collect()
         }
+        item => Vec::from_iter(item.as_table_like_mut()),
+    }
+}
+
+struct Editor<'a> {
+    host: &'a str,
+    drill: Option<DrillSite<'a>>,
+    removed_comments: Vec<String>,
+}
+
+impl Editor<'_> {
+    /// Edits `[hosts]`, and returns whether the host was a standby.
+    fn keep_only_standby(&mut self, hosts: &mut dyn TableLike) -> bool {
+        let (own_prefix, drill) = (format!("{}.", self.host), self.drill);
+        let mut is_standby = false;
+        self.retain(hosts, "", &mut |key, value| {
+            let Some(key) = key.strip_prefix(own_prefix.as_str()) else { return false };
+            if let Some(drill) = drill.filter(|_| key == "address") {
+                replace(value, drill.address.into());
+            }
+            is_standby |= key == STANDBY_KEY;
+            key != STANDBY_KEY
+        });
+        is_standby
+    }
+
+    fn edit_table(&mut self, title: &str, table: &mut dyn TableLike) {
+        let (host, is_drill, is_placed) = (self.host, self.drill.is_some(), PLACED_TABLES.contains(&title));
+        let is_portable = |key: &str| !(SITE_KEYS.contains(&key) || is_drill && MACHINE_KEYS.contains(&key));
+        self.retain(table, "", &mut |key, _| match split_override(key) {
+            // The standby's keys stay overrides, so that they do not apply to the hosts that are added later.
+            Some((name, key)) => name == host && is_portable(key),
+            None if key == HOSTS_KEY => is_placed,
+            // A planned switch makes the whole former site read-only.
+            None if key == "brokerPermission" => title != "defaults",
+            None => is_portable(key) && !ENTRY_KEYS.contains(&key),
+        });
+        if is_placed {
+            self.set(table, HOSTS_KEY, Value::Array([host].into_iter().collect()));
+        }
+        if title == "defaults" {
+            // The file may only have implied the mode, which a single host does not.
+            self.set(table, DLEDGER_KEY, true.into());
+        }
+        if let Some((key, path)) = self.drill.and_then(|drill| drill_path(title, drill.dir)) {
+            self.set(table, key, path.into());
+        }
+    }
+
+    /// Keeps the values for which `is_kept` holds, and the nested tables that still have one. It gets each key as the
+    /// loader knows it, however the file spells, quotes or nests it.
+    fn retain(&mut self, table: &mut dyn TableLike, prefix: &str, is_kept: &mut dyn FnMut(&str, &mut Value) -> bool) {
+        for name in Vec::from_iter(table.iter().map(|(name, _)| name.to_owned())) {
+            let key = format!("{prefix}{}", java_spelling(&name).unwrap_or(name.as_str()));
+            let position = self.removed_comments.len();
+            let Some(item) = table.get_mut(&name) else { continue };
+            let stays = if let Some(inner) = item.as_table_like_mut() {
+                self.retain(inner, &format!("{key}."), is_kept);
+                !inner.is_empty()
+            } else {
+                item.as_value_mut().is_none_or(|value| is_kept(&key, value))
+            };
+            if !stays {
+                self.remove(table, &name, position);
+            }
+        }
+    }
+
+    /// Removes a value or an empty table, and inserts its comments at `position`.
+    fn remove(&mut self, table: &mut dyn TableLike, name: &str, position: usize) {
+        let mut comments = table.key(name).map(|key| comments_around(key.leaf_decor())).unwrap_or_default();
+        match table.remove(name) {
+            Some(Item::Table(removed)) => comments.extend(comments_around(removed.decor())),
+            Some(Item::Value(removed)) => {
+                comments.extend(comments_within(&removed).into_iter().chain(comments_around(removed.decor())));
+            }
+            _ => {}
+        }
+        drop(self.removed_comments.splice(position..position, comments));
+    }
+
+    /// Sets a key that has no dots, in whichever spelling the table has it.
+    fn set(&mut self, table: &mut dyn TableLike, key: &str, value: Value) {
+        let written = table.iter().map(|(name, _)| name).find(|name| java_spelling(name) == Some(key));
+        let name = written.unwrap_or(key).to_owned();
+        match table.get_mut(&name).and_then(Item::as_value_mut) {
+            Some(old) => {
+                self.removed_comments.extend(comments_within(old));
+                replace(old, value);
+            }
+            None => drop(table.insert(&name, Item::Value(value))),
+        }
+    }
+}
+
+/// Replaces a value, and keeps the comment after it.
+fn replace(old: &mut Value, mut new: Value) {
+    std::mem::swap(old.decor_mut(), new.decor_mut());
+    *old = new;
+}
+
+fn comments_in(space: &RawString) -> Vec<String> {
+    let lines = space.as_str().unwrap_or_default().lines().map(str::trim);
+    lines.filter(|line| line.starts_with('#')).map(str::to_owned).collect()
+}
+
+fn comments_around(decor: &Decor) -> Vec<String> {
+    [decor.prefix(), decor.suffix()].into_iter().flatten().flat_map(comments_in).collect()
+}
+
+/// Returns the comments of a list that spans several lines, or those before the end of such a table.
+fn comments_within(value: &Value) -> Vec<String> {
+    match value {
+        Value::Array(items) => {
+            items.iter().flat_map(|item| comments_around(item.decor())).chain(comments_in(items.trailing())).collect()
+        }
+        Value::InlineTable(table) => comments_in(table.trailing()),
+        _ => Vec::new(),
     }
 }
 

@@ -1,13 +1,12 @@
 //! A cluster file in a command that runs on a machine other than the chosen host.
 
-use std::path::Path;
-
 use super::{ClusterFile, HostChoice, expand, hosts};
 use crate::checked::{Broker, Config};
 use crate::error::{Error, Errors, SourceLocation, Warnings};
 use crate::host_env::HostEnv;
 use crate::load::build;
-use crate::raw::{Document, RawTable, read_toml};
+use crate::main_file::MainFile;
+use crate::raw::{Document, RawTable};
 use crate::resolve::Diagnostics;
 use crate::{security_directory, variables};
 
@@ -27,17 +26,15 @@ pub struct RemoteConfig {
 impl RemoteConfig {
     /// Loads that part of a cluster file, after loading all of it has failed with `errors`. Returns `None` unless they
     /// all come from files or variables that only the hosts need to have.
-    pub fn load(file: &Path, choice: HostChoice<'_>, errors: &Errors, host_env: &HostEnv) -> Option<RemoteConfig> {
-        if !errors.0.iter().all(|error| error.depends_on_machine(host_env)) {
+    pub fn load(file: &MainFile, choice: HostChoice<'_>, errors: &Errors, host_env: &HostEnv) -> Option<RemoteConfig> {
+        if !file.has_hosts() || !errors.0.iter().all(|error| error.depends_on_machine(file, host_env)) {
             return None;
         }
-        let content = (host_env.read)(file).ok()?;
-        let file_start = SourceLocation { file: file.into(), line: 1 };
+        let file_start = file.start();
         let mut diagnostics = Diagnostics::default();
-        let document = read_toml(&file_start.file, &content, host_env, &mut diagnostics.errors)?;
-        document.hosts.as_ref()?;
+        let document = file.document(host_env, &mut diagnostics.errors)?;
         let document = Document { brokers: Vec::new(), controller: None, ..document };
-        let document = expand(document, &content, choice, host_env, &mut diagnostics)?;
+        let document = expand(document, choice, host_env, &mut diagnostics)?;
         let document = connection_keys(security_directory::expand(&document, host_env, &mut diagnostics.warnings))?;
         let (config, credentials_error) = match validate(&file_start, &document, host_env) {
             Ok(config) => (config, None),
@@ -56,10 +53,10 @@ impl Error {
     /// Returns whether the cause may be a file or a variable that another machine has.
     #[doc(hidden)]
     #[must_use]
-    pub fn depends_on_machine(&self, host_env: &HostEnv) -> bool {
+    pub fn depends_on_machine(&self, file: &MainFile, host_env: &HostEnv) -> bool {
         match self {
             Error::Unreadable { .. } => true,
-            Error::Contradiction { place, .. } => variables::is_used_at(place, host_env),
+            Error::Contradiction { place, .. } => variables::is_used_at(place, file, host_env),
             _ => false,
         }
     }

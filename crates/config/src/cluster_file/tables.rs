@@ -87,7 +87,7 @@ impl RawTable {
 }
 
 /// Splits `on.HOST.KEY` into the host and the key.
-fn split_override(key: &str) -> Option<(&str, &str)> {
+pub(super) fn split_override(key: &str) -> Option<(&str, &str)> {
     key.strip_prefix(OVERRIDE_PREFIX)?.split_once('.')
 }
 

@@ -1,17 +1,10 @@
 //! A cluster file as text: the placement, one host's expanded file, and the digest. None of them reveals a secret.
 
-use std::io;
-use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-
 use super::ClusterFile;
 use super::brokers::{Group, Mode};
 use super::hosts::Host;
 use super::tables::{Placed, titled};
-use crate::error::Errors;
-use crate::host_env::HostEnv;
-use crate::raw::{Document, RawEntry, RawTable, RawValue, read_toml};
+use crate::raw::{Document, RawEntry, RawTable, RawValue};
 use crate::secrets::HIDDEN;
 use crate::summary::write_columns;
 
@@ -58,23 +51,15 @@ pub(super) fn to_toml(document: &Document) -> String {
 
 /// Returns a checksum that ignores comments, layout, and the order of keys and tables. It takes `${env:NAME}` as it is
 /// written, because variables may differ between the hosts.
-pub(super) fn digest(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Option<String> {
-    let empty_env = HostEnv {
-        read: Box::new(|_| Err(io::ErrorKind::NotFound.into())),
-        var: Box::new(|_| None),
-        local_address: Ipv4Addr::LOCALHOST.into(),
-        current_dir: PathBuf::new(),
-        cores: 1,
-    };
-    let document = read_toml(file, content, &empty_env, errors)?;
+pub(crate) fn digest(document: &Document) -> String {
     let mut tables = Vec::new();
-    for (title, table) in titled(&document) {
+    for (title, table) in titled(document) {
         let mut lines = lines(table);
         lines.sort();
         tables.push(format!("{title}\n{}", lines.concat()));
     }
     tables.sort();
-    Some(format!("{:08x}", crc32fast::hash(tables.concat().as_bytes())))
+    format!("{:08x}", crc32fast::hash(tables.concat().as_bytes()))
 }
 
 fn lines(table: &RawTable) -> Vec<String> {

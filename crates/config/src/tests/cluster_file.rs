@@ -5,7 +5,7 @@ use std::path::Path;
 use mqcontainer_env::testing::repository_file;
 
 use super::{diagnostic_lines, fake_host, load};
-use crate::{ClusterFile, Config, HostChoice, HostEnv};
+use crate::{Config, HostChoice, HostEnv, MainFile};
 
 const HOSTS: &str = "[hosts]
 a = { id = 0, address = '10.0.0.1' }
@@ -120,7 +120,7 @@ fn listed_learners_do_not_raise_the_minimum_sync_state_set() {
 #[test]
 fn a_promoted_standby_stays_in_the_mode_that_its_file_implied() {
     let text = format!("{HOSTS}d = {{ id = 9, address = '10.1.0.1', standby = true }}\n{BROKER}{ALL}");
-    let promoted = crate::promoted_file(&text, "d", None).unwrap();
+    let promoted = crate::promoted_file(&MainFile::parse(Path::new("c.toml"), text.as_bytes()), "d", None).unwrap();
     for text in [text, promoted] {
         assert!(load(&text, &env_of("d")).unwrap().0.brokers[0].dledger.is_some(), "{text}");
     }
@@ -199,7 +199,7 @@ fn a_store_in_the_ordinary_default_directory_is_not_left_behind() {
 fn the_expanded_file_is_equivalent_and_has_no_secret() {
     let host_env = env_of("b");
     let expand = |text: &str| {
-        let file = ClusterFile::read(Path::new("c.toml"), text.as_bytes(), &host_env).unwrap();
+        let file = MainFile::parse(Path::new("c.toml"), text.as_bytes()).cluster(&host_env).unwrap();
         file.expanded_text(&load(text, &host_env).unwrap().0, &host_env).unwrap()
     };
     for text in [

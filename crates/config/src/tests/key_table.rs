@@ -7,7 +7,7 @@ use mqcontainer_env::testing::repository_file;
 
 use super::{fake_host, load};
 use crate::keys::{Default, Key, Kind, Section};
-use crate::raw::{RawValue, read_toml};
+use crate::raw::{RawValue, parse_toml};
 use crate::resolve::default_value;
 use crate::{Errors, document, ignored_keys};
 
@@ -155,7 +155,7 @@ fn commented_lines_of_container_toml_show_defaults() {
 fn toml_value(value: &str) -> RawValue {
     let mut errors = Errors::default();
     let text = format!("[defaults]\nkey = {value}");
-    let document = read_toml(&std::path::Path::new("x").into(), text.as_bytes(), &fake_host(&[], &[]), &mut errors);
+    let document = parse_toml(&std::path::Path::new("x").into(), &text, &mut errors);
     assert_eq!(errors, Errors::default(), "{value}");
     document.and_then(|document| document.defaults).expect("a table").entries.remove(0).value
 }

@@ -389,7 +389,7 @@ fn an_unknown_key_does_not_hide_a_port_collision() {
 #[test]
 fn invalid_utf_8_is_an_error() {
     let errors = Config::load(Path::new("container.toml"), b"[http]\n# \xd6\n", &fake_host(&[], &[]));
-    assert_eq!(diagnostic_lines(errors), ["container.toml:2: not UTF-8"]);
+    assert_eq!(diagnostic_lines(errors), ["container.toml:2: not UTF-8; save the file as UTF-8"]);
 }
 
 #[test]

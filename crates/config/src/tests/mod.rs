@@ -8,6 +8,7 @@ mod conf_files;
 mod conflict_index;
 mod dledger;
 mod durability;
+mod encodings;
 mod java_options;
 mod java_paths;
 mod java_store;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{fake_host, load};
-use crate::{Config, DrillSite, promoted_file};
+use crate::{Config, DrillSite, MainFile};
 
 const FILE: &str = "[hosts]
 a = { id = 0, address = '10.0.0.1' }
@@ -32,6 +32,10 @@ limits.cpu_weight = 7
 fn try_on(host: &str, text: &str) -> Result<Config, String> {
     let host_env = fake_host(&[], &[("MQCONTAINER_HOST", host), ("DATA", "/data")]);
     load(text, &host_env).map(|(config, _)| config).map_err(|errors| errors.to_string())
+}
+
+fn promoted_file(text: &str, host: &str, drill: Option<DrillSite<'_>>) -> Result<String, String> {
+    crate::promoted_file(&MainFile::parse(Path::new("c.toml"), text.as_bytes()), host, drill)
 }
 
 #[test]
@@ -141,4 +145,52 @@ fn grpc_clients_are_never_sent_to_another_site() {
         let config = try_on("s", &promoted_file(&file, "s", drill).unwrap()).unwrap();
         assert_eq!(config.proxy.unwrap().advertised, expected);
     }
+}
+
+#[test]
+fn every_form_that_loads_is_promoted_alike() {
+    let settings = |content: &[u8]| {
+        let file = MainFile::parse(Path::new("c.toml"), content);
+        file.load(crate::HostChoice::Named("s"), &fake_host(&[], &[("DATA", "/data")])).unwrap();
+        let config = try_on("s", &crate::promoted_file(&file, "s", None).unwrap()).unwrap();
+        config.cluster_host.unwrap().file_digest
+    };
+    let expected = settings(FILE.as_bytes());
+    let utf16 = Vec::from_iter(format!("\u{feff}{FILE}").encode_utf16().flat_map(u16::to_le_bytes));
+    assert_eq!(settings(&utf16), expected);
+    for text in [
+        FILE.replace(" = ", "\u{a0}=\u{a0}"),
+        FILE.replace('\n', "\r"),
+        FILE.replace("enableDLeger", "enableDLedger"),
+        FILE.replace("on.a.fileReservedTime", "'on.a.fileReservedTime'"),
+        FILE.replace("on.a.fileReservedTime = '1h'", "[defaults.on.a]\nfileReservedTime = '1h'"),
+        FILE.replace(
+            "s = { id = 9, address = '10.1.0.1', standby = true }",
+            "[hosts.s]\nid = 9\naddress = '10.1.0.1'\nstandby = true",
+        ),
+        format!("{FILE}dLedgerPeers = 'n0-10.0.0.1:10912;n1-10.0.0.2:10912;n9-10.1.0.1:10912'\n"),
+    ] {
+        assert_eq!(settings(text.as_bytes()), expected, "{text}");
+    }
+}
+
+#[test]
+fn a_promotion_keeps_every_comment() {
+    let file = format!("{FILE}[controller]\nhosts = [\n'a',\n]\n");
+    let lines = file.lines().enumerate().map(|(index, line)| format!("# above {index}.\n{line} # beside {index}.\n"));
+    let text = promoted_file(&lines.collect::<String>(), "s", None).unwrap();
+    for index in 0..file.lines().count() {
+        for comment in [format!("# above {index}."), format!("# beside {index}.")] {
+            assert_eq!(text.matches(&comment).count(), 1, "{comment} in {text}");
+        }
+    }
+    assert!(text.starts_with("# above 0.\n[hosts] # beside 0.\n# above 3.\ns = {"), "{text}");
+    assert!(text.contains("# above 7.\nhosts = [\"s\"] # beside 7.\n"), "{text}");
+    try_on("s", &text).unwrap();
+}
+
+#[test]
+fn a_table_that_has_only_keys_of_the_former_site_stays() {
+    let text = promoted_file(&format!("{FILE}[http.on.a]\nlisten = '10.0.0.1:80'\n"), "s", None).unwrap();
+    assert!(try_on("s", &text).unwrap().http.is_some(), "{text}");
 }

@@ -67,7 +67,7 @@ fn the_stage_of_a_security_directory_is_read_in_any_letter_case() {
     let is_closed = |stage: &str| {
         let host = fake_host(&[], &[]);
         let text = format!("[security]\ndirectory = '/s'\nstage = '{stage}'\n[namesrv]");
-        let document = crate::raw::read_toml(&Path::new("c").into(), text.as_bytes(), &host, &mut Default::default());
+        let document = crate::raw::parse_toml(&Path::new("c").into(), &text, &mut Default::default());
         let expanded = crate::security_directory::expand(&document.unwrap(), &host, &mut Default::default());
         expanded.security.unwrap().entries.iter().any(|entry| entry.key.ends_with("require_credentials"))
     };

@@ -3,7 +3,11 @@
 use std::path::Path;
 
 use super::{fake_host, load};
-use crate::{Broker, Change, Config, rewrite, rewrite_content};
+use crate::{Broker, Change, Config, rewrite_content};
+
+fn rewrite(text: &str, file: &Path, changes: &[Change]) -> String {
+    String::from_utf8(rewrite_content(text.as_bytes(), file, changes)).unwrap()
+}
 
 const BROKER_B_CONF: &str = "# keep\nbrokerName=b\nlistenPort=7000\nfileReservedTime=48\n";
 

@@ -4,6 +4,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::decode_exact_text;
+
 /// Where a bucket is and how to reach it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketOptions {
@@ -85,11 +87,11 @@ impl AccessKey {
     /// # Errors
     /// Describes what is wrong, without quoting the file.
     pub fn parse(content: &[u8]) -> Result<AccessKey, String> {
-        let text = str::from_utf8(content).map_err(|_| "it is not UTF-8 text")?;
+        let text = decode_exact_text(content).map_err(|error| error.to_string())?;
         let lookup = |wanted: &str| {
             let mut is_default_profile = true;
             let mut found = None;
-            for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
+            for line in text.lines().map(str::trim) {
                 if line.starts_with('[') {
                     is_default_profile = line == "[default]";
                 } else if let Some((name, value)) = line.split_once('=')

@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use mqcontainer_admin::internal::Named;
 use mqcontainer_admin::{AclEntry, AdminClient, Applied, Change, Partial, Scope, User};
 use mqcontainer_auth::{AddressList, Effect, PlainAcl, PolicyType, Resource, ResourcePattern};
-use mqcontainer_config::decode_yaml_text;
+use mqcontainer_config::pasted_text::yaml_text;
 use mqcontainer_env::{Disk, SystemDisk};
 use mqcontainer_protocol::headers::access::ExplainRequest;
 use mqcontainer_protocol::typed_text::split_list;
@@ -278,7 +278,7 @@ async fn explain(arguments: Explain, admin: &AdminClient, out: &mut Output) -> R
 
 fn migrate(paths: &[PathBuf], out: &mut Output) -> Result<(), Error> {
     let read = |path: &PathBuf| match SystemDisk.read(path) {
-        Ok(bytes) => Ok((path.display().to_string(), decode_yaml_text(&bytes).into_owned())),
+        Ok(bytes) => Ok((path.display().to_string(), yaml_text(&bytes))),
         Err(error) => Err(Error::Failed(format!("cannot read {}: {error}", path.display()))),
     };
     let files = paths.iter().map(read).collect::<Result<Vec<_>, _>>()?;

@@ -1,19 +1,12 @@
-//! Text that a command reads from stdin or a file.
+//! The lines that a command reads from stdin. They are not decoded, because they may be the bodies of messages.
 
 use std::io::{self, BufRead, Read};
 use std::thread;
 
-use mqcontainer_config::UTF8_BYTE_ORDER_MARK;
+use mqcontainer_env::{MARK_BYTES_MAX, split_utf8_mark};
 use tokio::sync::mpsc;
 
 use super::Error;
-
-const UTF_16_BYTE_ORDER_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
-
-/// Removes the bytes with which Windows programs start a UTF-8 file.
-pub(super) fn without_byte_order_mark(text: &[u8]) -> &[u8] {
-    text.strip_prefix(UTF8_BYTE_ORDER_MARK).unwrap_or(text)
-}
 
 /// A non-empty line of stdin, without its line ending.
 pub(super) struct StdinLine {
@@ -50,18 +43,19 @@ impl LineReader {
         let failed = |reason: &str| Error::Failed(format!("cannot read stdin: {reason}"));
         loop {
             let mut line = Vec::new();
-            let limit = self.line_bytes_max + UTF8_BYTE_ORDER_MARK.len() + "\r\n".len();
+            let limit = self.line_bytes_max + MARK_BYTES_MAX + "\r\n".len();
             let read = io::stdin().lock().take(limit as u64).read_until(b'\n', &mut line);
             if read.map_err(|error| failed(&error.to_string()))? == 0 {
                 return Ok(None);
             }
             self.number += 1;
             if self.number == 1 {
-                // In UTF-16, a line break has a zero byte too.
-                if UTF_16_BYTE_ORDER_MARKS.iter().any(|mark| line.starts_with(mark)) && line.contains(&0) {
-                    return Err(failed("the text is in UTF-16; convert it to UTF-8"));
+                match split_utf8_mark(&line) {
+                    Some((_, rest)) => line = rest.to_vec(),
+                    // A binary body may begin like UTF-16, but there even a line break has a zero byte.
+                    None if line.contains(&0) => return Err(failed("line 1 is in UTF-16; convert the text to UTF-8")),
+                    None => {}
                 }
-                line = without_byte_order_mark(&line).to_vec();
             }
             if line.pop_if(|last| *last == b'\n').is_some() {
                 line.pop_if(|last| *last == b'\r');

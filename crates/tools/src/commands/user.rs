@@ -11,13 +11,11 @@ use clap::{ArgGroup, Args, Subcommand};
 use mqcontainer_admin::internal::Named;
 use mqcontainer_admin::{AdminClient, Applied, Partial, Scope, User, UserSettings};
 use mqcontainer_auth::{SECRET_BYTES_MAX, Secret};
-use mqcontainer_config::UTF8_BYTE_ORDER_MARK;
-use mqcontainer_env::{Disk, SystemDisk, SystemEntropy};
+use mqcontainer_env::{Disk, MARK_BYTES_MAX, SystemDisk, SystemEntropy, decode_exact_text};
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::ids::Millis;
 use serde_json::json;
 
-use super::input::without_byte_order_mark;
 use super::output::Table;
 use super::topic::print_applied;
 use super::values::ScopeOptions;
@@ -219,15 +217,16 @@ fn read_password(path: &Path) -> Result<Secret, Error> {
     } else if io::stdin().is_terminal() {
         return Err(invalid("the terminal would display it; use a pipe or a file"));
     } else {
-        // The additional byte reveals input that is too long.
-        let limit = UTF8_BYTE_ORDER_MARK.len() + SECRET_BYTES_MAX + "\r\n".len() + 1;
+        // UTF-16 needs twice the bytes. The additional character reveals input that is too long.
+        let limit = 2 * (MARK_BYTES_MAX + SECRET_BYTES_MAX + "\r\n".len() + 1);
         let mut content = Vec::new();
         io::stdin().take(limit as u64).read_to_end(&mut content).map(|_| content)
     };
     let content = content.map_err(|error| invalid(&error.to_string()))?;
-    match str::from_utf8(without_byte_order_mark(&content)).map(|text| text.trim_end_matches(['\r', '\n'])) {
-        Ok(text) if text.trim().is_empty() => Err(invalid("it is empty")),
-        Ok(text) if text.len() <= SECRET_BYTES_MAX && !text.contains(char::is_control) => Ok(Secret::new(text)),
+    let text = decode_exact_text(&content).map_err(|error| invalid(&error.to_string()))?;
+    match text.trim_end_matches('\n') {
+        text if text.trim().is_empty() => Err(invalid("it is empty")),
+        text if text.len() <= SECRET_BYTES_MAX && !text.contains(char::is_control) => Ok(Secret::new(text)),
         _ => Err(invalid(&format!("expected one line of text with at most {SECRET_BYTES_MAX} bytes"))),
     }
 }

@@ -16,7 +16,7 @@ use mqcontainer_config::security_directory::{
     ADMIN_FILE, CA_CERTIFICATE_FILE, CA_KEY_FILE, CONTAINER_SECRET_FILE, CONTAINER_USER, HTTP_PASSWORD_FILE, HTTP_USER,
     SERVER_CERTIFICATE_FILE, SERVER_KEY_FILE,
 };
-use mqcontainer_env::{Disk, SystemDisk, SystemEntropy, create_private_dir, create_private_file};
+use mqcontainer_env::{Disk, SystemDisk, SystemEntropy, create_private_dir, create_private_file, decode_text};
 use mqcontainer_protocol::typed_text::split_list;
 
 use certificates::Authority;
@@ -211,7 +211,7 @@ fn random_secret() -> Result<String, Error> {
 }
 
 fn read_text(path: &Path) -> Result<String, Error> {
-    Ok(String::from_utf8_lossy(&SystemDisk.read(path).map_err(file_error(path))?).into_owned())
+    Ok(decode_text(&SystemDisk.read(path).map_err(file_error(path))?))
 }
 
 fn file_error(path: &Path) -> impl FnOnce(io::Error) -> Error {

@@ -189,7 +189,11 @@ mod tests {
             current_dir: "/".into(),
             cores: 2,
         };
-        layout_of(&Config::load_brokers_by_host(Path::new(files[0].0), files[0].1.as_bytes(), &host_env).unwrap())
+        layout_of(
+            &mqcontainer_config::MainFile::parse(Path::new(files[0].0), files[0].1.as_bytes())
+                .load_brokers_by_host(&host_env)
+                .unwrap(),
+        )
     }
 
     /// Describes each group by the hosts of its replicas, with `*` for a stand-in.

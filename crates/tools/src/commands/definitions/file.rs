@@ -4,8 +4,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use mqcontainer_admin::definitions::Document;
-use mqcontainer_config::decode_text;
-use mqcontainer_env::{Disk, SystemDisk};
+use mqcontainer_env::{Disk, SystemDisk, decode_exact_text};
 use mqcontainer_observe::logs;
 use mqcontainer_protocol::safe_text::SafeJson;
 use serde::Serialize;
@@ -26,7 +25,7 @@ pub fn read(path: &Path) -> Result<Document, Error> {
     let invalid = |reason: &str| Error::Failed(format!("cannot read {name}: {reason}"));
     let content = if is_stdin { read_stdin() } else { SystemDisk.read(path) };
     let content = content.map_err(|error| invalid(&error.to_string()))?;
-    let text = decode_text(&content).map_err(|valid_bytes| invalid(&format!("byte {valid_bytes} is not UTF-8")))?;
+    let text = decode_exact_text(&content).map_err(|error| invalid(&error.to_string()))?;
     let document = Document::parse(&text).map_err(|reason| invalid(&reason))?;
     // This is also what a failed export leaves in a pipe or a file.
     if document.kinds.is_empty() {

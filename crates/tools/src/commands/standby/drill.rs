@@ -42,7 +42,7 @@ pub fn run(arguments: &Arguments, site: &Site<'_>) -> Result<Outcome, Error> {
         return Err(Error::Failed(format!("{} is not empty; name a new directory", dir.display())));
     }
     let path = dir.join(FILE_NAME);
-    let promoted = site.promoted(&site.read(site.path)?, &path, Some(DrillSite { address, dir: &dir }))?;
+    let promoted = site.promoted(&path, Some(DrillSite { address, dir: &dir }))?;
     check_is_apart(&promoted.config, &dir)?;
     check_advertises_itself(&promoted.config)?;
     let outcome = site.found_group(&promoted.config, Some(backup.clone()))?;
@@ -120,9 +120,10 @@ include = 'orders.conf'
             cores: 1,
         };
         let path = Path::new("/cluster.toml");
-        let (config, _) = Config::load_host(path, FILE.as_bytes(), HostChoice::Named("s"), &host_env).unwrap();
+        let file = mqcontainer_config::MainFile::parse(path, FILE.as_bytes());
+        let (config, _) = file.load(HostChoice::Named("s"), &host_env).unwrap();
         let drill = DrillSite { address: "127.0.0.5", dir: Path::new("/drill") };
-        let promoted = Site { path, config: &config, host_env: &host_env }.promoted(FILE, path, Some(drill))?;
+        let promoted = Site { path, file: &file, config: &config, host_env: &host_env }.promoted(path, Some(drill))?;
         check_advertises_itself(&promoted.config)
     }
 

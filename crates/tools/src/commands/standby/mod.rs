@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use mqcontainer_config::{Config, DrillSite, HostChoice, HostEnv, promoted_file};
+use mqcontainer_config::{Config, DrillSite, HostChoice, HostEnv, MainFile, promoted_file};
 use mqcontainer_env::{Clock, Disk, SystemClock, SystemDisk};
 use mqcontainer_protocol::ids::Millis;
 use mqcontainer_store::file_names::PROMOTED_OFFSETS;
@@ -52,8 +52,10 @@ pub enum Command {
 
 /// The host on which a command acts.
 pub struct Site<'a> {
-    /// The cluster file.
+    /// Where the cluster file is.
     pub path: &'a Path,
+    /// Its content when the command began.
+    pub file: &'a MainFile,
     /// What that file means for the host.
     pub config: &'a Config,
     /// The environment of the process.
@@ -80,15 +82,10 @@ impl Site<'_> {
         ))
     }
 
-    fn read(&self, path: &Path) -> Result<String, Error> {
-        let content = (self.host_env.read)(path).map_err(file_error("read", path))?;
-        String::from_utf8(content).map_err(|error| Error::Failed(format!("{}: {error}", path.display())))
-    }
-
-    /// Derives the promoted file from `former`, and checks that it works at `path` and leads to no former member.
-    fn promoted(&self, former: &str, path: &Path, drill: Option<DrillSite<'_>>) -> Result<Promoted, Error> {
+    /// Derives the promoted file, and checks that it works at `path` and leads to no former member.
+    fn promoted(&self, path: &Path, drill: Option<DrillSite<'_>>) -> Result<Promoted, Error> {
         let host = self.host()?;
-        let text = promoted_file(former, host, drill).map_err(Error::Failed)?;
+        let text = promoted_file(self.file, host, drill).map_err(Error::Failed)?;
         let (config, _) =
             Config::load_host(path, text.as_bytes(), HostChoice::Named(host), self.host_env).map_err(|errors| {
                 Error::Failed(format!("nothing was changed, because the new file would be invalid: {errors}"))

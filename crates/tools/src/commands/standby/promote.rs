@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use mqcontainer_admin::{AdminClient, Broker, Error as AdminError};
 use mqcontainer_config::advice::Advice;
-use mqcontainer_config::promoted_file;
+use mqcontainer_config::{MainFile, promoted_file};
 use mqcontainer_env::{Disk, SystemDisk};
 use mqcontainer_protocol::body::restart::{Activity, HostState, Readiness};
 use mqcontainer_protocol::headers::operations::runtime_key;
@@ -63,8 +63,8 @@ pub fn run(arguments: &Arguments, site: &Site<'_>, local: &LocalContainer) -> Re
         if site.config.is_standby_host() {
             return promote(arguments, site, &container, out).await;
         }
-        let former = site.read(&site.path.with_added_extension(FORMER_EXTENSION)).ok();
-        if former.and_then(|former| promoted_file(&former, host, None).ok()) != Some(site.read(site.path)?) {
+        let former = MainFile::read(&site.path.with_added_extension(FORMER_EXTENSION), site.host_env).ok();
+        if former.and_then(|former| promoted_file(&former, host, None).ok()).as_deref() != Some(site.file.text()) {
             return Err(site.no_standby_error());
         }
         out.line(format!("Host {host} has already been promoted."))?;
@@ -79,10 +79,9 @@ async fn promote(
     out: &mut Output,
 ) -> Result<(), Error> {
     let host = site.host()?;
-    let former = site.read(site.path)?;
     let new_path = arguments.output.as_deref().unwrap_or(site.path);
     let new_path = &*std::path::absolute(new_path).map_err(file_error("resolve", new_path))?;
-    let promoted = site.promoted(&former, new_path, None)?;
+    let promoted = site.promoted(new_path, None)?;
     let roots =
         |config: &mqcontainer_config::Config| Vec::from_iter(config.brokers.iter().map(|it| it.store.root.clone()));
     if roots(&promoted.config) != roots(site.config) {
@@ -112,7 +111,7 @@ async fn promote(
     if !arguments.yes {
         refuse_if_serving(&ask_main_site(site, container.admin).await?.0)?;
     }
-    prepare_file(arguments.output.is_some().then_some(new_path), site, &former, &promoted)?;
+    prepare_file(arguments.output.is_some().then_some(new_path), site, &promoted)?;
     container.stop_brokers(site, &state.unwrap_or_default()).await?;
     let repeat =
         |error: Error| Error::Failed(format!("{error}; fix the cause, and repeat {}", Advice::promote_standby()));
@@ -209,9 +208,11 @@ async fn check_main_site(site: &Site<'_>, admin: &AdminClient, out: &mut Output)
 }
 
 /// Writes what can be written in advance, so that a read-only file is noticed before any store changes.
-fn prepare_file(output: Option<&Path>, site: &Site<'_>, former: &str, promoted: &Promoted) -> Result<(), Error> {
+fn prepare_file(output: Option<&Path>, site: &Site<'_>, promoted: &Promoted) -> Result<(), Error> {
     if let Some(output) = output {
-        if SystemDisk.exists(output) && site.read(output)? != promoted.text {
+        if SystemDisk.exists(output)
+            && SystemDisk.read(output).map_err(file_error("read", output))? != promoted.text.as_bytes()
+        {
             return Err(Error::Failed(format!("{} exists; name a new file", output.display())));
         }
         return SystemDisk.replace_private(output, promoted.text.as_bytes()).map_err(file_error("write", output));
@@ -221,8 +222,9 @@ fn prepare_file(output: Option<&Path>, site: &Site<'_>, former: &str, promoted: 
         let cause = file_error("write", path)(error);
         Error::Failed(format!("nothing was changed: {cause}; name a writable place for the new file with --output"))
     };
-    SystemDisk.replace_private(&kept, former.as_bytes()).map_err(|error| unwritable(&kept, error))?;
-    SystemDisk.rewrite_operator_file(site.path, former.as_bytes()).map_err(|error| unwritable(site.path, error))
+    let former = site.file.content();
+    SystemDisk.replace_private(&kept, former).map_err(|error| unwritable(&kept, error))?;
+    SystemDisk.rewrite_operator_file(site.path, former).map_err(|error| unwritable(site.path, error))
 }
 
 /// Restarts a running container with the new file, unless it has that already, and waits until its brokers serve.
