@@ -63,8 +63,8 @@ pub struct Checkpoint {
 /// of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CheckpointExtension {
-    /// Sum of the max offsets of all consume queues at `queues_flushed_up_to`. It is `None` if unknown, for example
-    /// because the queues already held records after that position.
+    /// Sum of the max offsets of all consume queues at `queues_flushed_up_to`. If it is unknown, recovery replays
+    /// the whole log.
     pub(crate) max_offset_sum: Option<i64>,
 }
 
@@ -142,17 +142,8 @@ impl Checkpoint {
         }
     }
 
-    /// Removes the sum of max offsets from the saved checkpoint. Call this before deleting queues, so that recovery
-    /// does not mistake the lower sum for data loss.
-    pub(crate) fn clear_max_offset_sum(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), Error> {
-        let without_sum = Some(CheckpointExtension { max_offset_sum: None });
-        if self.extension.is_none_or(|extension| extension.max_offset_sum.is_none()) {
-            return Ok(());
-        }
-        let changed = Checkpoint { extension: without_sum, ..*self };
-        changed.save(disk, path)?;
-        *self = changed;
-        Ok(())
+    pub(crate) fn max_offset_sum(&self) -> Option<i64> {
+        self.extension?.max_offset_sum
     }
 
     /// Loads the checkpoint, or returns an empty one if the file does not exist.

@@ -142,26 +142,16 @@ pub(super) enum WorkResult {
     WriteTails(TailsWritten),
     ReadBack(Result<Option<Chunk>, Error>),
     CheckDisk(Result<Box<DiskReport>, Error>),
-    DeleteSegments {
-        deleted: usize,
-        result: Result<(), Error>,
-    },
+    DeleteSegments { deleted: usize, result: Result<(), Error> },
     CleanQueues(Result<(), Error>),
     ApplyFloors,
-    /// The checkpoint as the job has updated it, and the result of the deletion.
-    DeleteTopics((Checkpoint, Result<(), Error>)),
+    DeleteTopics(Result<(), Error>),
     SaveQueueEnds(Result<PhysicalOffset, Error>),
     ScanNextOffsets(Result<NextOffsets, Error>),
     Quarantine(Result<(), Error>),
     Truncate(Result<TruncationResult, Error>),
-    Compare {
-        effects: RepairEffects,
-        result: Result<Compared, Error>,
-    },
-    Recheck {
-        effects: RepairEffects,
-        result: Result<(), Error>,
-    },
+    Compare { effects: RepairEffects, result: Result<Compared, Error> },
+    Recheck { effects: RepairEffects, result: Result<(), Error> },
     ExamineFaults,
     TimerStep(Box<TimerStepResult>),
     Archive(StepResult),
@@ -281,9 +271,8 @@ impl Job {
                 save_snapshot_if_due(floors, disk, &store.root);
                 WorkResult::ApplyFloors
             }
-            Work::DeleteTopics { topics, mut checkpoint } => {
-                let result = delete_topics(store, log, queues, deleted_topics, disk, &topics, &mut checkpoint);
-                WorkResult::DeleteTopics((checkpoint, result))
+            Work::DeleteTopics { topics, checkpoint } => {
+                WorkResult::DeleteTopics(delete_topics(store, log, queues, deleted_topics, disk, &topics, &checkpoint))
             }
             Work::SaveQueueEnds { reported_log_end } => {
                 WorkResult::SaveQueueEnds(queues.ends_file.save(disk, queues).map(|()| reported_log_end))

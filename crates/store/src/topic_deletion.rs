@@ -5,6 +5,7 @@ use mqcontainer_env::Disk;
 
 use super::checkpoint::Checkpoint;
 use super::commit_log::segments::CommitLog;
+use super::consume_queue::deleted_queues::DeletedQueues;
 use super::consume_queue::deleted_topics::DeletedTopics;
 use super::consume_queue::table::QueueTable;
 use super::error::Error;
@@ -24,8 +25,7 @@ pub(super) fn persist_deletions(
 /// Deletes the queue files of topics.
 ///
 /// To be safe against a crash, this function first saves which topics are deleted, so that recovery does not restore
-/// their queues. It also clears the checkpoint's sum of max offsets. Recovery compares that sum with the queues on
-/// disk, and would otherwise mistake the missing queues for data loss and rebuild all queues.
+/// their queues, and their shares of the sum in `checkpoint`, so that recovery does not take those queues for lost.
 pub(super) fn delete_topics(
     store: &StoreOptions,
     log: &CommitLog,
@@ -33,11 +33,13 @@ pub(super) fn delete_topics(
     deleted_topics: &DeletedTopics,
     disk: &dyn Disk,
     topics: &[String],
-    checkpoint: &mut Checkpoint,
+    checkpoint: &Checkpoint,
 ) -> Result<(), Error> {
     let dir = &store.consume_queue();
     let save_result = persist_deletions(log, queues, deleted_topics, disk);
-    let save_result = save_result.and_then(|()| checkpoint.clear_max_offset_sum(disk, &store.checkpoint()));
+    let mut names = queues.pending_deletions();
+    names.extend(topics.iter().cloned());
+    let save_result = save_result.and_then(|()| DeletedQueues::record(disk, &store.root, checkpoint, queues, names));
     // Process every topic even after a failure. A skipped topic would stay marked as pending deletion, which excludes
     // its queues from checkpoints.
     let delete_result = topics.iter().map(|topic| queues.delete_files(disk, topic)).fold(Ok(()), Result::and);

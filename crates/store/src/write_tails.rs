@@ -9,6 +9,7 @@ use mqcontainer_env::{Disk, Volume};
 use mqcontainer_protocol::ids::Millis;
 
 use super::checkpoint::Checkpoint;
+use super::consume_queue::deleted_queues::DeletedQueues;
 use super::consume_queue::queue::{Queue, TailSelection};
 use super::consume_queue::table::{QueueFile, QueueTable};
 use super::error::Error;
@@ -141,6 +142,7 @@ impl CheckpointWork {
             written.index.as_ref().map_or_else(|| index.newest_written_time(), IndexWriteResult::newest_time);
         self.checkpoint.index_time = Millis(index_time);
         self.checkpoint.save(disk, &store.checkpoint())?;
+        DeletedQueues::remove_file(disk, &store.root);
         written.saved_checkpoint = Some(self.checkpoint);
         written.files = Vec::new();
         Ok(())

@@ -6,6 +6,7 @@
 
 use mqcontainer_config::FlushDiskType;
 use mqcontainer_env::Disk;
+use mqcontainer_protocol::ids::{Millis, PhysicalOffset};
 
 use crate::disk::Crash;
 use crate::store::world::{World, path};
@@ -100,21 +101,88 @@ fn rebuilding_queues_keeps_modification_times_of_log_files() {
     world.check();
 }
 
+/// Returns a store whose checkpoint covers 40 messages in each of the topics `a`, `b` and `c`. Equal counts let the
+/// remains of one topic pass for another in a mere sum.
+fn three_equal_topics(flush: FlushDiskType) -> World {
+    let mut world = World::new(1, flush);
+    for index in 0..120 {
+        world.append_one(["a", "b", "c"][index % 3], i32::from(index % 2 == 0), 300).unwrap();
+    }
+    world.stop();
+    world.open();
+    world.run_until_idle();
+    world
+}
+
+/// Runs the store's jobs until the disk has been changed `changes` times, and crashes.
+fn crash_after_changes(world: &mut World, changes: u64, crash: Crash) {
+    world.disk.clone().crash_after_changes(changes, |disk| {
+        for _ in 0..4 {
+            world.dispatch();
+            world.collect_jobs();
+            for job in std::mem::take(&mut world.pending_jobs) {
+                let now = Millis(world.now);
+                drop(world.store().complete(job.run(disk), now));
+            }
+        }
+    });
+    world.crash(crash);
+}
+
+/// Opens the store, without the files of topic `b` if `loses_queues`. Only that loss may cause a rebuild.
+fn check_start(world: &mut World, loses_queues: bool, context: &str) {
+    if loses_queues {
+        world.disk.remove_dir(&path("consumequeue/b")).unwrap();
+    }
+    let replayed = world.open_and_count_replayed();
+    assert_eq!(replayed > REPLAYED_MAX, loses_queues, "{context}: {replayed} messages were replayed");
+}
+
 #[test]
-fn queues_that_are_lost_before_the_checkpoint_after_a_deletion_are_rebuilt() {
-    for jobs in 0..4 {
-        let mut world = World::new(1, FlushDiskType::Sync);
-        (0..40).for_each(|_| ["a", "b"].into_iter().for_each(|topic| drop(world.append_one(topic, 0, 300).unwrap())));
-        world.run_until_idle();
-        world.stop();
-        world.open();
-        world.run_until_idle();
+fn queues_that_are_lost_at_any_point_of_a_deletion_are_rebuilt() {
+    for (crash, loses_queues) in [(Crash::Process, true), (Crash::Process, false), (Crash::Power, true)] {
+        for changes in 0..24 {
+            let mut world = three_equal_topics(FlushDiskType::Sync);
+            delete(&mut world);
+            crash_after_changes(&mut world, changes, crash);
+            check_start(&mut world, loses_queues, &format!("{crash:?} after {changes} changes"));
+            world.check();
+        }
+    }
+}
+
+#[test]
+fn a_deletion_while_a_checkpoint_waits_for_the_log_does_not_hide_lost_queues() {
+    for (jobs, loses_queues) in (0..8).flat_map(|jobs| [(jobs, true), (jobs, false)]) {
+        let mut world = three_equal_topics(FlushDiskType::Async);
+        world.append_one("c", 0, 300).unwrap();
+        world.dispatch();
+        world.now += 60_000;
+        world.collect_jobs();
         delete(&mut world);
-        run_jobs(&mut world, jobs);
+        for _ in 0..jobs {
+            // Dispatch stays ahead of the flush.
+            world.append_one("c", 0, 10).unwrap();
+            run_jobs(&mut world, 1);
+        }
         world.crash(Crash::Process);
-        // Without any directory, recovery would replay the whole log anyway.
-        world.disk.remove_dir(&path("consumequeue/b/0")).unwrap();
-        world.open();
+        check_start(&mut world, loses_queues, &format!("after {jobs} jobs"));
+        world.check();
+    }
+}
+
+#[test]
+fn queues_that_are_lost_just_after_a_truncation_are_rebuilt() {
+    for loses_queues in [true, false] {
+        let mut world = three_equal_topics(FlushDiskType::Sync);
+        let end = PhysicalOffset(world.model[90].physical_offset);
+        world.store().follow_master();
+        world.store().truncate(end).unwrap();
+        world.model.truncate(90);
+        run_jobs(&mut world, 1);
+        assert_eq!(world.store().written(), end);
+        world.crash(Crash::Process);
+        check_start(&mut world, loses_queues, "after the truncation");
         world.check();
     }
 }

@@ -5,7 +5,7 @@
 //! and the others are in files, which `queue_files` loads at startup. For a queue that has no message in the log,
 //! `end_offsets` supplies the max offset. `lmq` handles light message queues, which also store lite topics.
 //! `lite_deletions` deletes lite topics. The deletion of an ordinary topic is recorded in a local file
-//! (`deleted_topics`) and in the commit log (`tombstones`).
+//! (`deleted_topics`) and in the commit log (`tombstones`). `deleted_queues` lets recovery tell deleted queues from lost ones.
 //!
 //! Invariants:
 //!
@@ -16,6 +16,7 @@
 
 pub(super) mod checksums;
 pub(super) mod damage;
+pub(super) mod deleted_queues;
 pub(super) mod deleted_topics;
 pub(super) mod end_offsets;
 pub(super) mod expired_ends;

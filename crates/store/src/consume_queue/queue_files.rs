@@ -276,6 +276,22 @@ impl QueueTable {
         Ok(queues)
     }
 
+    /// Returns what a topic would add to `max_offset_sum` if its files were loaded up to `log_end`.
+    pub(super) fn max_offset_sum_in_files(
+        &self,
+        disk: &dyn Disk,
+        topic: &str,
+        log_end: PhysicalOffset,
+    ) -> Result<i64, Error> {
+        let (dir, mut sum) = (self.dir.join(topic), 0);
+        for id in disk.list_dirs(&dir).map_err(Error::io("list", &dir))?.iter().filter_map(|id| id.parse().ok()) {
+            let placeholder = Queue::new(topic.into(), QueueId(id), 0);
+            let files = self.load_file_starts(disk, &placeholder)?;
+            sum += UnitPageReader::new(self, disk, &placeholder).valid_end(&files, log_end)?;
+        }
+        Ok(sum)
+    }
+
     /// Passes on the error of loading a queue, unless a rebuild remedies it.
     fn if_damaged(&self, queue: &Queue, cause: Error) -> Result<QueueOnDisk, Error> {
         match cause {

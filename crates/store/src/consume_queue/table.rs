@@ -286,6 +286,11 @@ impl QueueTable {
         self.pending_deletion.lock().contains(topic)
     }
 
+    /// Returns the topics whose files are still to be deleted, including lite topics.
+    pub(crate) fn pending_deletions(&self) -> BTreeSet<String> {
+        self.pending_deletion.lock().clone()
+    }
+
     /// Adds a queue to the given write lists.
     pub(crate) fn add_to_write_lists(&self, queue: &Arc<Queue>, lists: WriteLists) {
         if lists.dirty {

@@ -82,6 +82,7 @@ table! {
 
     // What is derived from the commit log. The floors' cache is ignored unless it matches the log.
     CONSUME_QUEUES     = "consumequeue",            Backup::Omitted, Restore::Emptied;
+    DELETED_QUEUES     = "deletedQueues",           Backup::Omitted, Restore::Removed;
     INDEX              = "index",                   Backup::Omitted, Restore::Emptied;
     TIMER_LOG          = "timerlog",                Backup::Omitted, Restore::Emptied;
     TIMER_WHEEL        = "timerwheel",              Backup::Omitted, Restore::Removed;

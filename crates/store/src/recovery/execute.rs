@@ -22,6 +22,7 @@ use crate::checkpoint::Checkpoint;
 use crate::commit_log::damage::{DamageKind, DamagedRange};
 use crate::commit_log::durable_offset;
 use crate::commit_log::segments::CommitLog;
+use crate::consume_queue::deleted_queues::DeletedQueues;
 use crate::consume_queue::deleted_topics::DeletedTopics;
 use crate::consume_queue::end_offsets;
 use crate::consume_queue::queue::{OffsetSource, Queue, TailSelection};
@@ -306,10 +307,13 @@ impl Recovery<'_> {
     }
 
     /// Returns whether the loaded queues seem complete: the sum of their max offsets equals the sum that the checkpoint
-    /// recorded. Without one, as after a topic's deletion, only the loss of all queues is noticed.
+    /// recorded. Java records neither that nor its deletions, so after Java only the loss of all queues is noticed.
     fn are_queues_complete(&self, plan: &Plan) -> bool {
         match plan.expected_offset_sum {
-            Some(expected) => expected == self.queues.max_offset_sum(),
+            Some(expected) => {
+                let deleted = DeletedQueues::load(self.disk, &self.options.store.root, &self.checkpoint);
+                expected == deleted.max_offset_sum_with(self.queues)
+            }
             None => plan.start.0 == self.disk_state.log_start || self.queues.max_offset_sum() > 0,
         }
     }
@@ -641,7 +645,7 @@ impl Recovery<'_> {
     /// Deletes the queues of topics that were deleted at log position `start` or later. If the broker crashed soon after a
     /// deletion, such queues may still exist, whole or in part. If a topic was recreated, the log replay restores its newer
     /// messages.
-    fn delete_queues_of_deleted_topics(&mut self, start: PhysicalOffset) -> Result<(), Error> {
+    fn delete_queues_of_deleted_topics(&self, start: PhysicalOffset) -> Result<(), Error> {
         let topics = self.deleted_topics.deleted_since(start);
         if topics.is_empty() {
             return Ok(());
@@ -652,8 +656,8 @@ impl Recovery<'_> {
         self.delete_topics(&topics)
     }
 
-    fn delete_topics(&mut self, topics: &[String]) -> Result<(), Error> {
+    fn delete_topics(&self, topics: &[String]) -> Result<(), Error> {
         let Recovery { options, log, queues, deleted_topics, disk, .. } = *self;
-        topic_deletion::delete_topics(&options.store, log, queues, deleted_topics, disk, topics, &mut self.checkpoint)
+        topic_deletion::delete_topics(&options.store, log, queues, deleted_topics, disk, topics, &self.checkpoint)
     }
 }

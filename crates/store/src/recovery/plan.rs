@@ -82,6 +82,10 @@ pub(super) fn plan(disk_state: &DiskState) -> Plan {
         return plan_from(disk_state.log_start);
     }
     match (disk_state.at_checkpoint, disk_state.checkpoint.extension) {
+        // Without a sum, nothing shows that the queues are complete.
+        (AtCheckpoint::Record | AtCheckpoint::Unknown, Some(extension)) if extension.max_offset_sum.is_none() => {
+            plan_from(disk_state.log_start)
+        }
         // The checkpoint extension guarantees that the position is the start of a record or the end of the log.
         (AtCheckpoint::Record | AtCheckpoint::Unknown, Some(extension)) => {
             Plan { expected_offset_sum: extension.max_offset_sum, ..plan_from(position.0) }
@@ -204,6 +208,13 @@ mod tests {
     fn replays_the_whole_log_without_queues() {
         let without_queues = DiskState { has_queues: false, ..disk_state(250, Some(7), AtCheckpoint::Record) };
         assert_plan(&without_queues, 100, None);
+    }
+
+    #[test]
+    fn replays_the_whole_log_if_its_own_checkpoint_has_no_sum() {
+        let mut without_sum = disk_state(250, Some(7), AtCheckpoint::Record);
+        without_sum.checkpoint.extension = Some(CheckpointExtension { max_offset_sum: None });
+        assert_plan(&without_sum, 100, None);
     }
 
     #[test]

@@ -61,7 +61,7 @@ pub(crate) fn truncate(
     checkpoint: Checkpoint,
 ) -> Result<TruncationResult, Error> {
     let (dropped_queue_entries, shortened_queues) = truncate_queues(queues, end)?;
-    let checkpoint = lower_checkpoint(store, disk, end, checkpoint)?;
+    let checkpoint = lower_checkpoint(store, queues, disk, end, checkpoint)?;
     durable_offset::lower(disk, &durable_offset::path(store), end)?;
     timers::invalidate_timer_log_if_stale(store, queues, disk, end)?;
     erase_after(store, log, disk, end)?;
@@ -106,6 +106,7 @@ fn truncate_queues(queues: &QueueTable, end: PhysicalOffset) -> Result<(usize, V
 /// safe, because the queues still hold all records before `end`.
 fn lower_checkpoint(
     store: &StoreOptions,
+    queues: &QueueTable,
     disk: &dyn Disk,
     end: PhysicalOffset,
     checkpoint: Checkpoint,
@@ -113,9 +114,9 @@ fn lower_checkpoint(
     if checkpoint.queues_flushed_up_to <= end {
         return Ok(checkpoint);
     }
-    // A checkpoint also stores the sum of the queues' max offsets at its position. That sum is not known for `end`.
-    let lowered =
-        Checkpoint { extension: Some(CheckpointExtension { max_offset_sum: None }), ..checkpoint.lowered_to(end) };
+    // The queues in memory are already truncated. Their sum lacks those of deleted topics, whose files may still exist.
+    let max_offset_sum = queues.pending_deletions().is_empty().then(|| queues.max_offset_sum());
+    let lowered = Checkpoint { extension: Some(CheckpointExtension { max_offset_sum }), ..checkpoint.lowered_to(end) };
     lowered.save(disk, &store.checkpoint())?;
     Ok(lowered)
 }

@@ -112,6 +112,7 @@ impl Maintenance {
     ) -> Maintenance {
         let tail_units = queues.entries_in_memory();
         let has_rebuilt_queues = tail_units > 0 || !unsynced_files.is_empty();
+        let lacks_sum = end.0 > 0 && checkpoint.max_offset_sum().is_none();
         let mut maintenance = Maintenance {
             is_job_running: false,
             tail_units,
@@ -123,7 +124,7 @@ impl Maintenance {
             checkpoint,
             // Checkpoint soon, so that the next recovery does not replay the same data. `has_rebuilt_queues` covers the
             // case that the queue files were deleted: recovery then replayed data that the checkpoint marks as durable.
-            is_checkpoint_requested: checkpoint.queues_flushed_up_to < end || has_rebuilt_queues,
+            is_checkpoint_requested: checkpoint.queues_flushed_up_to < end || has_rebuilt_queues || lacks_sum,
             check_disk_after_checkpoint: false,
             is_out_of_space: false,
             checkpoint_target: None,
@@ -203,8 +204,7 @@ impl Store {
         if let Some(work) = self.take_save_queue_ends_work().or_else(|| self.take_deletion_work()) {
             return Some(work);
         }
-        let with_checkpoint =
-            self.maintenance.checkpoint_target.is_some_and(|target| self.flush.flushed() >= target.position);
+        let with_checkpoint = self.maintenance.checkpoint_target.is_some_and(|target| self.is_reached(&target));
         if with_checkpoint || self.is_tail_write_due(now.steady) {
             self.maintenance.last_tail_write = now.steady;
             return Some(Work::WriteTails(self.plan_tail_write(now, with_checkpoint)));
@@ -266,7 +266,8 @@ impl Store {
     /// Chooses the position of the next checkpoint and requests a log flush up to it, since a checkpoint may cover only
     /// durable data. Records dispatched during that flush are left out, or a busy store would never reach a checkpoint.
     pub(super) fn plan_checkpoint(&mut self, now: Moment) {
-        if self.maintenance.checkpoint_target.is_none() && self.is_checkpoint_due(now) {
+        let is_outdated = |target: CheckpointTarget| target.removal_count != self.shared.queues.removal_count();
+        if self.maintenance.checkpoint_target.map_or_else(|| self.is_checkpoint_due(now), is_outdated) {
             self.maintenance.checkpoint_target = Some(self.target_at_dispatched_position());
         }
         if self.maintenance.checkpoint_target.is_some_and(|target| self.flush.flushed() < target.position) {
@@ -324,28 +325,23 @@ impl Store {
         }
     }
 
+    /// Returns whether a planned checkpoint can be saved: its position is durable, and its sum still holds.
+    fn is_reached(&self, target: &CheckpointTarget) -> bool {
+        target.position <= self.flush.flushed() && target.removal_count == self.shared.queues.removal_count()
+    }
+
     /// Returns the checkpoint to save once everything dispatched so far is durable.
     fn next_checkpoint(&self, planned: Option<CheckpointTarget>) -> Checkpoint {
-        // Recovery needs the sum of the queues' max offsets at the checkpoint's position to notice missing queue files.
-        // The checkpoint takes the first of these positions that is usable, all of which are record boundaries:
-        // 1. The dispatched position with the current sum, if everything dispatched is durable. In a busy store with
-        //    ASYNC_FLUSH it is not, because dispatch is ahead of the flush.
-        // 2. The planned position with its sum, if that position is durable and no topic was removed since.
-        // 3. The flushed position without a sum.
+        // In a busy store with ASYNC_FLUSH, dispatch is ahead of the flush, so only the planned position is durable. The
+        // final job needs none, because it syncs the whole log first.
         let flushed = self.flush.flushed();
-        let is_valid = |target: &CheckpointTarget| {
-            target.position <= flushed && target.removal_count == self.shared.queues.removal_count()
-        };
-        let target = if self.reput.dispatched() <= flushed {
-            Some(self.target_at_dispatched_position())
-        } else {
-            planned.filter(is_valid)
-        };
-        let position = target.map_or(flushed, |target| target.position);
+        let planned = planned.filter(|target| self.reput.dispatched() > flushed && self.is_reached(target));
+        let CheckpointTarget { position, max_offset_sum, .. } =
+            planned.unwrap_or_else(|| self.target_at_dispatched_position());
         // If the store does not track a committed position, for example because it has left a DLedger group, the
         // checkpoint keeps the old one. The log still holds the data that was committed.
         let confirm_offset = match self.shared.options.commit_offset_source {
-            Some(_) => self.flush.committed().min(self.flush.flushed()).0,
+            Some(_) => self.flush.committed().min(flushed.max(position)).0,
             None => self.maintenance.checkpoint.confirm_offset,
         };
         Checkpoint {
@@ -353,7 +349,7 @@ impl Store {
             log_time: self.reput.newest_time(),
             queues_flushed_time: self.reput.newest_time(),
             queues_flushed_up_to: position,
-            extension: Some(CheckpointExtension { max_offset_sum: target.map(|target| target.max_offset_sum) }),
+            extension: Some(CheckpointExtension { max_offset_sum: Some(max_offset_sum) }),
             ..self.maintenance.checkpoint
         }
     }
@@ -391,12 +387,10 @@ impl Store {
         }
     }
 
-    /// Handles the end of a job that deletes the queues of topics. The job returns the `checkpoint` that is now on
-    /// disk, whether or not the deletion succeeded.
-    pub(super) fn on_topics_deleted(&mut self, (checkpoint, result): (Checkpoint, Result<(), Error>)) {
+    /// Handles the end of a job that deletes the queues of topics.
+    pub(super) fn on_topics_deleted(&mut self, result: Result<(), Error>) {
         self.maintenance.is_job_running = false;
         self.maintenance.is_checkpoint_requested = true;
-        self.maintenance.checkpoint = checkpoint;
         if let Err(error) = result {
             tracing::warn!(%error, "cannot delete the queues of a topic");
         }
