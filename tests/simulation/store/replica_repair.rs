@@ -572,6 +572,27 @@ fn the_first_record_is_suspected_if_a_zeroed_sector_has_taken_its_checksum() {
 }
 
 #[test]
+fn the_first_record_is_not_suspected_for_what_its_client_has_sent() {
+    let zeros = format!("padding\u{1}{}\u{2}", "\0".repeat(1_100));
+    for (properties, setup_after_crash) in [
+        (zeros.clone(), REPLICATED),
+        ("__CRC32#\u{1}0000000001\u{2}".to_owned(), REPLICATED),
+        ("__CRC33#\u{1}0000000001\u{2}".to_owned(), REPLICATED),
+        (zeros + "KEYS\u{1}a-key-longer-than-a-checksum\u{2}", CHECKSUMMED),
+    ] {
+        let master = &mut REPLICATED.open();
+        master.append(vec![vec![crate::store::world::message("t0", 0, b"body", &properties)]]).remove(0).unwrap();
+        master.run_until_idle();
+        assert_eq!(REPLICATED.slave_of(master).view().findings(), []);
+        master.crash(Crash::Process);
+        master.options.writes_checksums = setup_after_crash.writes_checksums;
+        assert_eq!(master.open_and_count_replayed(), 1);
+        assert_eq!(master.view().findings(), []);
+        assert_eq!(read(master, "t0", 0).unwrap(), 1);
+    }
+}
+
+#[test]
 fn a_tag_filter_does_not_pass_a_record_that_awaits_repair() {
     let master = &mut CHECKSUMMED.master();
     master.crash(Crash::Process);

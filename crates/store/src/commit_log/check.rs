@@ -10,7 +10,7 @@ use super::damage::{DamageKind, DamagedRange};
 use super::segments::CommitLog;
 use crate::error::Error;
 use crate::files::layout;
-use crate::record::checksum::{self, Checksum};
+use crate::record::checksum::{self, Checksum, TRAILER_BYTES};
 use crate::record::{self, RecordParseResult, corruption, range_of};
 
 /// What a record's own bytes show about it.
@@ -51,6 +51,12 @@ fn replaces_messages(record: &RecordView<'_>) -> bool {
 fn may_have_lost_checksum(record: &RecordView<'_>) -> bool {
     let Some([digits @ .., last]) = record.properties.last_chunk::<11>() else { return false };
     *last == 0 || !digits.is_ascii() || digits.iter().all(u8::is_ascii_digit)
+}
+
+/// Returns whether flipped bits or a zeroed sector may have changed the name of a record's checksum.
+fn has_remains_of_checksum(record: &RecordView<'_>) -> bool {
+    let ends_with_zeros = record.properties.last_chunk::<TRAILER_BYTES>().is_some_and(|trailer| trailer.contains(&0));
+    checksum::has_damaged_name(record.bytes) || ends_with_zeros && record::has_zero_sector(record)
 }
 
 impl CommitLog {
@@ -123,23 +129,23 @@ impl CommitLog {
 
     /// Examines a record that this run did not write, before it is dispatched: notes a valid record checksum, and
     /// lists signs of damage that the body's CRC does not show. Records must be passed in log order.
-    pub(crate) fn examine_before_dispatch(&self, record: &RecordView<'_>) {
+    /// `writes_checksums` is this store's own setting.
+    pub(crate) fn examine_before_dispatch(&self, record: &RecordView<'_>, writes_checksums: bool) {
         let range = range_of(record);
         let position = range.start;
+        // No earlier record shows whether the first one had a checksum. Where none are in use, a client has sent whatever
+        // looks like the remains of one.
+        let may_start_checksums = position == self.start() && (writes_checksums || !self.checksummed.is_empty());
         let finding = match checksum::verify(record.bytes) {
             _ if replaces_messages(record) => DamagedRange::new(DamageKind::Unidentified, range).inherited(),
             Checksum::Valid => return self.checksummed.add(range),
             Checksum::Mismatch if self.checksummed.covers(position) => {
                 DamagedRange::new(DamageKind::Unidentified, range)
             }
-            Checksum::Mismatch if position == self.start() || self.damage.at(position + -1).is_some() => {
+            Checksum::Mismatch if may_start_checksums || self.damage.at(position + -1).is_some() => {
                 DamagedRange::new(DamageKind::Suspect, range)
             }
-            // No earlier record shows whether the first one had a checksum.
-            Checksum::Absent
-                if position == self.start()
-                    && (checksum::has_damaged_name(record.bytes) || record::has_zero_sector(record)) =>
-            {
+            Checksum::Absent if may_start_checksums && has_remains_of_checksum(record) => {
                 DamagedRange::new(DamageKind::Suspect, range)
             }
             // Either the record is damaged, or its master was the first not to write checksums.

@@ -88,7 +88,7 @@ pub(crate) fn scan_next_offsets(
             log.damage.add(DamagedRange::new(DamageKind::Unidentified, piece.range()));
         }
         let Piece::Record(record) = &piece else { return Ok(ControlFlow::Continue(())) };
-        log.examine_before_dispatch(record);
+        log.examine_before_dispatch(record, options.writes_checksums);
         if !is_damaged && !corruption::is_lost_message_placeholder(record) {
             if dispatcher::is_metadata_change(options, record) {
                 metadata_changes.push((record.physical_offset, Bytes::copy_from_slice(record.bytes)));

@@ -308,7 +308,7 @@ impl Reput {
         let DispatchTarget { options, log, .. } = target;
         let position = record.physical_offset;
         if source != OffsetSource::Local {
-            log.examine_before_dispatch(record);
+            log.examine_before_dispatch(record, options.writes_checksums);
         }
         if source == OffsetSource::Replicated && log.damage.dispatch_limit(position) == Some(position) {
             return Ok(false);

@@ -411,7 +411,7 @@ impl Recovery<'_> {
     /// dispatches damaged records and those after them only after the repair.
     fn examine(&self, record: &RecordView<'_>, dispatch_until: PhysicalOffset) -> PhysicalOffset {
         let position = record.physical_offset;
-        self.log.examine_before_dispatch(record);
+        self.log.examine_before_dispatch(record, self.options.writes_checksums);
         let must_wait = self.committed.is_some() && self.log.damage.dispatch_limit(position) == Some(position);
         if must_wait { dispatch_until.min(position) } else { dispatch_until }
     }
