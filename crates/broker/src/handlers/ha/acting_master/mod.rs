@@ -386,8 +386,8 @@ pub(crate) fn advance_pre_online(
             ha.group.next_step_at = until;
             let waits_for = match pre_online.required_slaves().next() {
                 Some(slave) => format!(
-                    "{waits_for}. This master has lost power, so only broker {slave} may have some of what \
-                     was acknowledged. Start it or, if it is gone for good, run {}",
+                    "{waits_for}. Only broker {slave} may have some of what was acknowledged, so start it if it is \
+                     down. To give those messages up, stop it and run {}",
                     Advice::forget_replica(&context.identity.name, slave)
                 ),
                 None => waits_for,

@@ -20,7 +20,8 @@
 //! A master whose slaves serve reads, or that had slaves and did not stop gracefully, goes through this phase even without
 //! `enableSlaveActingMaster`. Its slaves then connect to its HA port by themselves, or else the container looks them up.
 //! The master waits a few seconds for them. If it has lost power, and its sends need a slave, only that slave
-//! may have what was acknowledged. It then waits until each has responded, or an operator has made it forget them.
+//! may have what was acknowledged. It then waits until each has responded, or an operator has made it forget them. Every
+//! master waits in that way for a slave that has reported a longer log.
 //!
 //! There are two reasons for this phase. While the master was down, its slave served consumers and delivered delayed
 //! messages, and the master's old offsets would repeat all of that. Also, after a power failure with ASYNC_FLUSH, a
@@ -38,7 +39,8 @@ use crate::features::ha::member_group::Members;
 const RETRY_MILLIS: i64 = 1_000;
 /// A catch-up, in which the master fetches log data from a member, has stalled if it makes no progress for this long.
 const STALL_MILLIS: i64 = LINK_TIMEOUT_MILLIS;
-/// After this many consecutive stalls of the catch-up with a member, the master stops waiting for that member's log.
+/// After this many consecutive stalls of the catch-up with a member, a restored master leaves the choice of a log to an
+/// operator.
 const STALLS_MAX: u32 = 3;
 /// Maximum number of step-down requests to one slave. Each request pauses the slave, so without a limit a master that
 /// repeatedly fails to come online would keep the slave from serving.
@@ -159,6 +161,8 @@ pub struct PreOnline {
     slave_wait_deadline: Option<Moment>,
     /// The members from whose logs there is nothing more to fetch.
     compared_members: BTreeSet<BrokerId>,
+    /// The ends of the logs that are known to be longer than the local one.
+    longer_logs: BTreeMap<BrokerId, PhysicalOffset>,
     new_epoch: NewEpoch,
     /// The members whose metadata and offsets have been merged.
     merged_members: BTreeSet<BrokerId>,
@@ -196,6 +200,7 @@ impl PreOnline {
             connected_slaves: BTreeMap::new(),
             slave_wait_deadline: None,
             compared_members: BTreeSet::new(),
+            longer_logs: BTreeMap::new(),
             new_epoch: NewEpoch::NotStarted,
             merged_members: BTreeSet::new(),
             members_behind_retention: BTreeSet::new(),
@@ -226,15 +231,23 @@ impl PreOnline {
     /// Stops waiting for a slave that an operator has given up.
     pub(crate) fn forget_slave(&mut self, slave: BrokerId) {
         self.awaited.slaves.ids.remove(&slave);
+        self.connected_slaves.remove(&slave);
+        self.longer_logs.remove(&slave);
+        self.current_exchange.take_if(|(member, _)| *member == slave);
     }
 
-    /// Returns the previous slaves without whose logs this master must not lead, because they would give up what it has
-    /// lost. That excludes a restored master, for which slaves keep their logs, and a resync, which has its own source.
+    /// Returns the slaves without whose logs this master must not lead, because they would give up what it has lost.
+    /// That excludes a restored master, for which slaves keep their logs, and a resync, which has its own source.
     pub(crate) fn required_slaves(&self) -> impl Iterator<Item = BrokerId> {
-        let SlavesFile { ids, needs_resync, restore, .. } = &self.awaited.slaves;
-        let may_lack_acknowledged = self.has_lost_power && !needs_resync && *restore != Some(Restore::Pending);
-        let are_required = may_lack_acknowledged && self.do_sends_need_slave && self.is_comparing_logs();
-        ids.difference(&self.compared_members).copied().filter(move |_| are_required)
+        let SlavesFile { ids, needs_resync, .. } = &self.awaited.slaves;
+        let may_lack_acknowledged = self.has_lost_power && self.do_sends_need_slave;
+        let slaves = self.longer_logs.keys().chain(ids.iter().filter(move |_| may_lack_acknowledged));
+        let are_required = !needs_resync && !self.is_restored() && self.is_comparing_logs();
+        slaves.copied().filter(move |slave| are_required && !self.compared_members.contains(slave))
+    }
+
+    fn is_restored(&self) -> bool {
+        self.awaited.slaves.restore == Some(Restore::Pending)
     }
 
     /// Treats registered slaves like connected ones, because they may not know this master's address.
@@ -284,6 +297,7 @@ impl PreOnline {
         if members.is_none() && !self.awaited.lacks_namesrv_member_list {
             return self.wait_step(None, "a NameServer to report the members of the group");
         }
+        self.longer_logs.retain(|_, member_end| *member_end > end);
         let slave_wait_deadline = *self.slave_wait_deadline.get_or_insert(now.plus(SLAVE_WAIT_MILLIS));
         let members = &self.prune_and_list_members(now >= slave_wait_deadline, members);
         if let Some((member, Stage::CatchUp { target, .. })) = self.current_exchange
@@ -392,9 +406,8 @@ impl PreOnline {
         Members(members)
     }
 
-    /// Counts a stalled catch-up, and gives up on the member after `STALLS_MAX` stalls unless a resync is pending. A
-    /// catch-up stalls, for example, if the member's log starts after the end of the local log. After giving up, the
-    /// master leads without the messages that only that member has. If it was restored, it then refuses clients.
+    /// Counts a stalled catch-up. One stalls, for example, if the member's log starts after the end of the local log.
+    /// Only a restored master stops trying, because the member then keeps its log and the master refuses clients.
     fn on_stall(&mut self, member: BrokerId) {
         let stalls = self.stall_counts.entry(member).or_default();
         *stalls += 1;
@@ -407,12 +420,17 @@ impl PreOnline {
                 member = member.0,
                 "cannot fetch the commit log of the slave that this master resyncs from; retrying. {CHANGE_SOURCE_HINT}"
             );
-        } else {
+        } else if self.is_restored() {
             tracing::warn!(
                 member = member.0,
                 "cannot fetch the part of the commit log that only a slave has; this master stops trying"
             );
             self.compared_members.insert(member);
+        } else {
+            tracing::warn!(
+                member = member.0,
+                "cannot fetch the part of the commit log that only a slave has; retrying"
+            );
         }
     }
 
@@ -464,6 +482,7 @@ impl PreOnline {
                 self.record_failure(now, reason);
             }
             (Ok(Some(target)), Stage::CompareLog) => {
+                self.longer_logs.insert(member, target);
                 self.current_exchange =
                     Some((member, Stage::CatchUp { target, previous_end: PhysicalOffset(-1), since: now }));
             }
@@ -537,11 +556,12 @@ impl PreOnline {
                 }
                 _ => {}
             }
-            let until = self.required_slaves().next().is_none().then_some(slave_wait_deadline);
-            if let Some(slave) = ids.difference(&self.compared_members).next()
-                && until.is_none_or(|until| now < until)
-            {
-                return self.wait_step(until, &format!("broker {slave}, a previous slave of this master"));
+            let describe = |slave: BrokerId| format!("broker {slave}, a previous slave of this master");
+            if let Some(slave) = self.required_slaves().next() {
+                return self.wait_step(None, &describe(slave));
+            }
+            if let Some(slave) = ids.difference(&self.compared_members).next().filter(|_| now < slave_wait_deadline) {
+                return self.wait_step(Some(slave_wait_deadline), &describe(*slave));
             }
             // The slave that returns to supply the repair may also have a longer log, which must still be fetched.
             if self.awaits_repair {
@@ -561,9 +581,9 @@ impl PreOnline {
         let finished = if self.is_comparing_logs() { &self.compared_members } else { &self.merged_members };
         let mut others = members.0.iter().filter(|(id, _)| **id != self.own_id && !finished.contains(id));
         let found = match self.own_id {
-            // Any slave with a log can be the resync source. Try them in turn, so that an empty or unreachable one does
-            // not block the resync.
-            BrokerId::MASTER if self.awaited.slaves.needs_resync => {
+            // Any slave may have the missing part of the log. Try them in turn, so that an empty or unreachable one does
+            // not hold up the others.
+            BrokerId::MASTER if self.is_comparing_logs() => {
                 others.clone().find(|(id, _)| Some(**id) > self.last_failed_member).or_else(|| others.next())
             }
             BrokerId::MASTER => others.next(),

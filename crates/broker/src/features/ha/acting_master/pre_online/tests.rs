@@ -314,13 +314,14 @@ fn a_resyncing_master_leads_only_with_the_whole_log_of_a_slave() {
 
 #[test]
 fn progress_resets_the_stall_count() {
-    let mut pre_online = PreOnline::new(BrokerId::MASTER, AwaitedSlaves::default());
+    let slaves = SlavesFile::from_file(b"restored\n");
+    let mut pre_online = PreOnline::new(BrokerId::MASTER, AwaitedSlaves { slaves, lacks_namesrv_member_list: false });
     let member_list = members(&[1]);
     let step = |pre_online: &mut PreOnline, now: i64, end: i64| {
         pre_online.step(Moment(now), Some(&member_list), PhysicalOffset(end), |_, _| false)
     };
     let mut now = 0;
-    // The master gives up on a slave's log after three consecutive stalls. In the first three rounds, the master's log
+    // A restored master stops trying after three consecutive stalls. In the first three rounds, the master's log
     // grows before the stall, so the count restarts at 1. Only the fifth round therefore reaches the limit.
     for (round, end) in [10, 20, 30, 40, 40].into_iter().enumerate() {
         assert!(
@@ -354,15 +355,46 @@ fn a_master_catches_up_with_a_longer_slave_log() {
             (At(9_000), "10000 the missing part of the commit log from broker 1 at h1, 200 bytes"),
             (LogEnd(200), "19000 the missing part of the commit log from broker 1 at h1, 100 bytes"),
             (At(19_000), "20000 broker 1 at h1 (replication made no progress for 10 s)"),
-            (At(20_000), "LogEpochs 1 h1"),
-            (
-                LongerLog(300),
-                "30000 the missing part of the commit log from broker 1 at h1, 100 bytes (replication made no \
-                 progress for 10 s)",
-            ),
-            (LogEnd(300), "LogEpochs 2 h2"),
-            (Response, "lead"),
+            (At(20_000), "LogEpochs 2 h2"),
+            (Response, "LogEpochs 1 h1"),
+            (LongerLog(300), "30000 the missing part of the commit log from broker 1 at h1, 100 bytes"),
+            (LogEnd(300), "lead"),
             (EpochSaved, "ExchangeHaInfo 1 h1"),
+        ],
+    );
+}
+
+#[test]
+fn a_master_waits_for_a_longer_log_until_its_slave_is_forgotten() {
+    let mut master = master_with_slaves_file("1\n");
+    master.on_slave_connected(BrokerId(1), Some("h1".to_owned()));
+    for now in (0..10).map(|round| round * (STALL_MILLIS + RETRY_MILLIS)) {
+        assert_eq!(step_at(&mut master, now, 100), "LogEpochs 1");
+        master.on_response(Moment(now), Ok(Some(PhysicalOffset(300))));
+        step_at(&mut master, now, 100);
+        step_at(&mut master, now + STALL_MILLIS, 100);
+    }
+    assert_eq!(step_at(&mut master, DAY_MILLIS, 100), "LogEpochs 1");
+    master.on_response(Moment(DAY_MILLIS), Err("refused".to_owned()));
+    assert_eq!(step_at(&mut master, 2 * DAY_MILLIS, 100), "LogEpochs 1");
+    master.on_response(Moment(2 * DAY_MILLIS), Err("refused".to_owned()));
+    assert_eq!(Vec::from_iter(master.required_slaves()), [BrokerId(1)]);
+
+    master.forget_slave(BrokerId(1));
+    assert_eq!(step_at(&mut master, 2 * DAY_MILLIS, 100), "Lead");
+}
+
+#[test]
+fn a_master_waits_for_a_longer_log_that_has_left_the_group_until_another_slave_supplies_it() {
+    assert_steps(
+        0,
+        &[
+            (MemberList(&[1]), "LogEpochs 1 h1"),
+            (LongerLog(300), "10000 the missing part of the commit log from broker 1 at h1, 200 bytes"),
+            (MemberList(&[]), "-1 broker 1, a previous slave of this master"),
+            (MemberList(&[2]), "LogEpochs 2 h2"),
+            (LongerLog(300), "10000 the missing part of the commit log from broker 2 at h2, 200 bytes"),
+            (LogEnd(300), "lead"),
         ],
     );
 }
