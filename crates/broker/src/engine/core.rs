@@ -337,6 +337,7 @@ impl Core {
         self.wake_polls_with_credit(actions);
         let due_pulls = self.consumer_state.pending_pulls.release_due(steady);
         read_again(&mut self.consumer_state, &self.context, due_pulls, actions);
+        self.accept_sends_once_offsets_are_saved();
         advance_pre_online(&mut self.schedule, &mut self.ha, &self.context, actions);
         self.acting_master_step_down().pause_while_stepped_down(actions);
         self.continue_metadata_replay(actions);
@@ -520,7 +521,10 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         match then {
-            AfterCall::PreOnline { request } => self.pre_online_sync().on_response(now, request, response, actions),
+            AfterCall::PreOnline { request } => {
+                self.pre_online_sync().on_response(now, request, response, actions);
+                self.check_offsets_from_slave(request);
+            }
             AfterCall::LockVote { respond_to } => {
                 lock::on_vote_response(&mut self.clients, &self.ha, &self.context, respond_to, response, actions)
             }
@@ -548,6 +552,7 @@ impl Core {
 
     fn on_messages_arrived(&mut self, now: Millis, arrivals: Vec<Arrival>, actions: &mut Vec<Action>) {
         for arrival in arrivals {
+            self.check_offsets_at_arrival(&arrival);
             if lite::is_lite_or_journal(&arrival.topic) {
                 self.lite_handler().on_arrival(&arrival);
                 continue;

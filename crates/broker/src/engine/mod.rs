@@ -16,7 +16,7 @@
 //! metadata_records.rs   DLedger's metadata records   metrics.rs       the broker-wide metrics
 //! housekeeping.rs       expiry of inactive clients   requests/        routing requests to handlers
 //! ha/                   elections and replication    term_state.rs    passing state on to the next master
-//! expiring_groups/      deleting idle groups
+//! expiring_groups/      deleting idle groups         queue_ends/      offsets beyond the end of their queue
 //! ```
 //!
 //! Invariant: actions are carried out in the order in which they were produced.
@@ -32,6 +32,7 @@ mod housekeeping;
 pub mod machine;
 mod metadata_records;
 mod metrics;
+mod queue_ends;
 pub(crate) mod requests;
 pub(crate) mod retention_pins;
 mod roles;

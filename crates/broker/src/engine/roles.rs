@@ -10,7 +10,7 @@ use crate::basics::context::initial_role;
 use crate::features::ha::term_state::Stage;
 use crate::features::pull::consumer_state::ConsumerState;
 use crate::features::scheduled::ScheduledMessages;
-use crate::handlers::ha::acting_master::{clamp_offsets_after_power_loss, resume_delays};
+use crate::handlers::ha::acting_master::resume_delays;
 use crate::handlers::ha::dledger::metadata::{discard_pending_changes, recreate_topics_from_queues};
 use crate::handlers::pull::release_pulls;
 use crate::handlers::responses::DurabilityAdvanced;
@@ -32,16 +32,13 @@ impl Core {
         tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "now the leader of its group");
         if self.ha.dledger_member().is_some() {
             recreate_topics_from_queues(&mut self.metadata, &self.context, now);
-            // A standby may have fetched consumer offsets that lie beyond its log.
-            if !self.consumer_state.promoted.is_empty() {
-                clamp_offsets_after_power_loss(&mut self.consumer_state, &mut self.ha, &self.context);
-            }
             self.consumer_state.offsets.set_change_logging(true);
         }
         self.ha.term_state.promoted_at = Some(self.context.time.steady);
         self.advance_condition(actions);
         self.begin_loading_term_state();
         resume_delays(&mut self.schedule, &self.ha, &self.context);
+        self.check_offsets_before_sends();
         actions.push(Action::PublishRegistration);
     }
 
@@ -117,6 +114,7 @@ impl Core {
             recent_changes,
             added_queues,
             broadcast_resets,
+            overshot_queues,
             // A step-down has released them, and a slave's pulls may keep waiting after its promotion.
             pending_pulls: _,
             // It follows the role itself, because a configured master and a restart need the same.
@@ -129,6 +127,7 @@ impl Core {
         offsets.drop_term_state();
         recent_changes.cancel_running_resets();
         added_queues.clear();
+        overshot_queues.clear();
         *broadcast_resets = BroadcastResets::default();
         pop.stop_service(context, actions);
         // Lite topics drop the rest themselves when the broker starts or stops serving, as it also does as acting master.

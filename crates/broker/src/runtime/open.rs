@@ -45,7 +45,6 @@ use crate::features::ha::acting_master::always_starts_pre_online;
 use crate::features::ha::controller_mode::{self, Replica};
 use crate::features::ha::dledger::{Member, discard_log_if_pending, open_raft_state, suspect_loss_if_copied};
 use crate::features::ha::state_error::StateFileError;
-use crate::handlers::ha::acting_master::clamp_offsets_after_power_loss;
 use crate::handlers::ha::dledger::metadata::replay_metadata;
 use crate::handlers::ha::repair::java_history_end;
 use crate::tables::metadata::persistence::MetadataFile;
@@ -209,8 +208,11 @@ fn build_core(
     warn_if_stored_timers_are_disabled(config, store);
     restore_lost_tables(&mut core.metadata, &mut core.consumer_state, &core.context, now.wall, &report.unusable_files);
     report_lost_tables(&mut core, disk, &report.unusable_files)?;
-    if may_lack_messages {
-        clamp_and_save_offsets(&mut core, disk)?;
+    if let Some(pre_online) = &mut core.ha.group.pre_online {
+        pre_online.has_lost_power = may_lack_messages;
+    }
+    if !is_slave {
+        lower_and_save_offsets(&mut core, disk)?;
     }
     for warning in unsupported_data_warnings(disk, &core.metadata.topics, &core.context) {
         tracing::warn!(broker = %config.log_label(), "{warning}");
@@ -316,13 +318,15 @@ fn warn_if_stored_timers_are_disabled(config: &Broker, store: &Store) {
     }
 }
 
-/// After a power loss or a restore, lowers consumer offsets that lie beyond the end of their queues, because the lost queue offsets
-/// will be reused. Saves them at once, so that another crash cannot restore the old values.
-fn clamp_and_save_offsets(core: &mut Core, disk: &dyn Disk) -> Result<(), StartError> {
-    if clamp_offsets_after_power_loss(&mut core.consumer_state, &mut core.ha, &core.context) {
+/// Moves back the offsets that lie beyond the end of their queues, and saves them before any message is appended.
+fn lower_and_save_offsets(core: &mut Core, disk: &dyn Disk) -> Result<(), StartError> {
+    for file in core.lower_offsets_beyond_ends() {
+        let content = match file {
+            MetadataFile::DelayOffsets => core.schedule.delays.to_json(),
+            _ => core.consumer_state.offsets.to_json(),
+        };
         let store = &core.context.config.store;
-        let path = store.config_dir().join(MetadataFile::offsets(store).file_name());
-        replace_using_reserve(disk, store, &path, &core.consumer_state.offsets.to_json())?;
+        replace_using_reserve(disk, store, &store.config_dir().join(file.file_name()), &content)?;
     }
     Ok(())
 }

@@ -16,6 +16,14 @@ impl View {
         self.shared.queues.get(topic, queue).map(|queue| queue.next_offset()).unwrap_or_default()
     }
 
+    /// Like [`View::next_queue_offset`], but also before the promotion of a store that lacks the queue's messages.
+    #[must_use]
+    pub fn queue_end(&self, topic: &str, queue: QueueId) -> QueueOffset {
+        let Some(queue) = self.shared.queues.get(topic, queue) else { return QueueOffset(0) };
+        let reported = if queue.local_max_offset() == 0 { queue.known_max_offset() } else { 0 };
+        queue.next_offset().max(QueueOffset(reported))
+    }
+
     /// Returns the sorted names of the topics that have queues.
     #[must_use]
     pub fn topics(&self) -> Vec<Arc<str>> {

@@ -15,7 +15,7 @@ use mqcontainer_protocol::ids::millis;
 use mqcontainer_protocol::topic_name;
 
 use crate::engine::core::Core;
-use crate::handlers::ha::acting_master::{clamp_offsets_after_power_loss, resume_delays};
+use crate::handlers::ha::acting_master::resume_delays;
 use crate::messages::action::{Action, AfterCall};
 use crate::tables::metadata::persistence::MetadataFile;
 use crate::tables::offsets::ConsumerOffsets;
@@ -86,7 +86,11 @@ impl Core {
             return;
         }
         match response.and_then(|response| self.merge_offsets(file, &response)) {
-            Ok(()) => self.on_table_recovered(file),
+            Ok(()) => {
+                // The other replica may have received offsets whose messages the election has discarded.
+                self.check_offsets_before_sends();
+                self.on_table_recovered(file);
+            }
             Err(reason) => tracing::warn!(broker = %self.context.label, file = file.file_name(), reason,
                 "cannot fetch this lost file from another replica; consumers wait for the next attempt"),
         }
@@ -111,8 +115,6 @@ impl Core {
                 || topic_name::is_system(topic)
                 || context.serves_lmq(topic)
         });
-        // The other replica may have received offsets whose messages the election has discarded.
-        clamp_offsets_after_power_loss(consumer_state, ha, context);
         consumer_state.offsets.set_change_logging(ha.dledger_member().is_some());
         Ok(())
     }

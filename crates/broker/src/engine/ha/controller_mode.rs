@@ -216,19 +216,6 @@ impl Core {
             self.ha.links.is_behind_retention = false;
             self.metadata.topics.become_master(self.context.time.wall, term.0.into());
             self.metadata.groups.become_master(self.context.time.wall, term.0.into());
-            // Consumer offsets are synced separately from the commit log, so they may be ahead of this replica's
-            // queues. Clamp them to the queues' max offsets.
-            let (topics, view) = (&self.metadata.topics, &self.context.view);
-            let is_known = |topic: &str| {
-                topics.get(mqcontainer_protocol::lite::parent_or_self(topic)).is_some()
-                    || self.context.serves_lmq(topic)
-            };
-            self.consumer_state
-                .offsets
-                .clamp_to_max_offsets(|topic, queue| is_known(topic).then(|| view.next_queue_offset(topic, queue)));
-            // Save the clamped offsets now. Otherwise this broker could restart, be re-elected and load the unclamped
-            // offsets from its file.
-            self.responses.metadata_writes.make_offsets_due(self.context.time.steady, &self.context.config);
             self.become_master(self.context.time.wall, term, actions);
         }
     }

@@ -139,7 +139,7 @@ impl Core {
             }
             request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => {
                 self.load_filters_for_role();
-                return deferred(self.pull_handler().handle_pull(now, to, client, command, actions));
+                return deferred(self.pull_handler().handle_pull(to, client, command, actions));
             }
             request::POP_MESSAGE..=request::POLLING_INFO | request::BATCH_ACK_MESSAGE => {
                 return deferred(self.pop_handler().handle_request(to, client, command, actions));

@@ -29,6 +29,9 @@ pub(crate) struct ConditionState {
     pub(crate) requested_tables: BTreeSet<MetadataFile>,
     /// The files whose content has arrived, but is not on disk yet. The next start would still have to fetch it.
     pub(crate) unsaved_tables: BTreeSet<MetadataFile>,
+    /// Set while this master accepts no messages, because the offsets that it has moved back are not saved yet. It holds
+    /// the result of `ConsumerOffsets::mark_current_changes`.
+    pub(crate) unsaved_lowering: Option<u64>,
     /// Whether a master has sent its consumer offsets since this replica started.
     pub(crate) has_fetched_offsets: bool,
     /// The start of the log when this replica was last a slave.

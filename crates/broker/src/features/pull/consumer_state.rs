@@ -3,7 +3,10 @@
 //! The types in `ConsumerState` must not contain other parts of the broker's state, such as connected clients, topics,
 //! delay levels or the broker's role. The only waiting requests that they may hold are suspended pulls.
 
-use mqcontainer_protocol::ids::QueueOffset;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mqcontainer_protocol::ids::{QueueId, QueueOffset};
 
 use super::long_poll::{PendingPulls, Pull, PullCredit};
 use crate::tables::clients::registry::Consumers;
@@ -28,8 +31,10 @@ pub(crate) struct ConsumerState {
     pub(crate) added_queues: AddedQueues,
     /// The resets that single members of broadcasting groups have yet to receive.
     pub(crate) broadcast_resets: BroadcastResets,
-    /// The groups that may still hold offsets of the site that this promoted standby has replaced.
+    /// The groups that may still hold offsets of lost messages, or of the site that this promoted standby has replaced.
     pub(crate) promoted: PromotedOffsets,
+    /// The queues beyond whose end a client has committed an offset, with that end.
+    pub(crate) overshot_queues: BTreeMap<(Arc<str>, QueueId), QueueOffset>,
     /// Pulls that wait for a message or for credit.
     pub(crate) pending_pulls: PendingPulls,
     /// The parsed SQL92 expressions of subscriptions.

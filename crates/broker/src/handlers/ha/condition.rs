@@ -180,6 +180,10 @@ impl HaState {
             Err(incomplete_error(Lack::Tables))
         } else if needs_old_messages && context.view.awaits_old_messages() {
             Err(incomplete_error(Lack::OldMessages))
+        } else if self.condition.unsaved_lowering.is_some()
+            && matches!(needs, Requirement::Write | Requirement::GiveBack)
+        {
+            Err(Error::Busy { reason: "this broker is saving corrected consumer offsets; try again".to_owned() })
         } else {
             Ok(())
         }

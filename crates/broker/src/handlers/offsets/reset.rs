@@ -95,6 +95,8 @@ impl OffsetResets<'_> {
                     let reason = format!("Target offset {offset} not in consume queue range [{min}-{max}]");
                     return Err(Error::Failed { reason });
                 }
+                // Java accepts one more than the max offset, which would skip the next message.
+                let offset = offset.min(range.max);
                 let committed = self.consumer_state.offsets.committed(&TopicGroup { topic, group }, queue);
                 let (target, offset) = match command.ext.get(REWIND_ONLY_FIELD) {
                     Some(_) => (ResetTarget::Rewind, committed.map_or(offset, |committed| committed.min(offset))),

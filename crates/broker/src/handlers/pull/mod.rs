@@ -26,7 +26,7 @@ use mqcontainer_protocol::body::heartbeat::MessageModel;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::delivery_limit::INSPECTION_FIELD;
 use mqcontainer_protocol::headers::pull::PullRequest;
-use mqcontainer_protocol::ids::{Millis, QueueOffset};
+use mqcontainer_protocol::ids::QueueOffset;
 use mqcontainer_protocol::sys_flag::{self, perm};
 
 use crate::basics::context::BrokerContext;
@@ -35,6 +35,7 @@ use crate::basics::request::{Client, RequestId};
 use crate::features::ha::HaState;
 use crate::features::pull::consumer_state::ConsumerState;
 use crate::features::pull::long_poll::{Pull, PullCredit};
+use crate::handlers::offsets::commit_for_client;
 use crate::messages::action::Action;
 use crate::tables::clients::Clients;
 use crate::tables::filter::retry;
@@ -67,7 +68,6 @@ impl PullHandler<'_> {
     /// Validates a pull and schedules the read of its queue.
     pub(crate) fn handle_pull(
         &mut self,
-        now: Millis,
         to: RequestId,
         client: &Client,
         command: &Command,
@@ -123,7 +123,8 @@ impl PullHandler<'_> {
             && header.commit_offset.0 >= 0
             && self.ha.accepts_offset_commits(self.context)
         {
-            self.consumer_state.offsets.commit(now, &pull.topic, &pull.group, pull.queue, header.commit_offset);
+            let queue = (&*pull.topic, pull.queue);
+            commit_for_client(self.consumer_state, self.context, queue, &pull.group, header.commit_offset);
         }
         // A reset that was passed to the successor must not take effect here as well.
         if !self.ha.term_state.is_frozen()

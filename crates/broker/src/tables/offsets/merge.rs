@@ -106,22 +106,17 @@ impl ConsumerOffsets {
         self.replace_committed(leader.committed.clone(), leader);
     }
 
-    /// Lowers every consumer offset that exceeds its queue's max offset, so that new messages are not skipped. Queues
-    /// whose max offset is unknown are left alone. Returns whether any offset changed.
-    pub(crate) fn clamp_to_max_offsets(
-        &mut self,
-        max_offset_of: impl Fn(&str, QueueId) -> Option<QueueOffset>,
-    ) -> bool {
-        let changes_before = self.changes.count();
-        for (key, queues) in self.committed.clone().iter() {
-            for (queue, offset) in queues {
-                if let Some(end) = max_offset_of(&key.topic, *queue).filter(|end| end < offset) {
-                    self.committed.update(key, |queues| queues.insert(*queue, end));
-                    self.changes.record_change();
-                }
-            }
+    /// Moves back an offset that lies beyond the end of its queue, and with it a pending reset.
+    pub(crate) fn lower(&mut self, pair: &TopicGroup, queue: QueueId, offset: QueueOffset) {
+        self.committed.update(pair, |queues| queues.insert(queue, offset));
+        if self.pending_resets.get(pair).is_some_and(|queues| queues.contains_key(&queue)) {
+            self.pending_resets.update(pair, |queues| queues.insert(queue, offset));
         }
-        self.changes.count() != changes_before
+        self.pulled.remove(pair);
+        if let Some(unlogged) = &mut self.unlogged {
+            unlogged.extend([(pair.clone(), queue)]);
+        }
+        self.changes.record_change();
     }
 
     /// Returns how many lite topic deletions have been applied to this table. Each deletion of a lite topic is a record

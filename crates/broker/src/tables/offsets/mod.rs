@@ -564,7 +564,7 @@ impl ConsumerOffsets {
 
     /// Records that offsets were rewound or deleted, so that an older copy of the table cannot undo this. The data
     /// version also advances, because Java brokers use only the version to decide which table is newer.
-    fn record_rewind(&mut self, now: Millis, keys: impl IntoIterator<Item = TopicGroup>) {
+    pub(crate) fn record_rewind(&mut self, now: Millis, keys: impl IntoIterator<Item = TopicGroup>) {
         if self.log_position.is_none() {
             self.rewinds.record(now, keys);
             self.version.next(now, STATE_VERSION);

@@ -136,6 +136,11 @@ impl PromotedOffsets {
         PromotedOffsets { awaited, watch: None }
     }
 
+    /// Applies the same rule to a group whose offset was beyond the end of its queue, and is now `offset`.
+    pub(crate) fn await_return(&mut self, key: GroupQueue, offset: QueueOffset) {
+        self.awaited.insert(key, offset);
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.awaited.is_empty() && self.watch.is_none()
     }

@@ -182,6 +182,8 @@ pub(crate) struct Delays {
     /// The commit log offset below which retention was about to delete files, as of the last
     /// `Delays::wake_for_retention`.
     expiring_before: Option<PhysicalOffset>,
+    /// The offsets that were found beyond the max offsets of their queues. The file may still have them.
+    lowered_from: BTreeMap<QueueId, QueueOffset>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -244,6 +246,9 @@ impl Delays {
         for (index, level) in self.levels.iter_mut().enumerate() {
             let saved_offset = file.offset_table.get(&(index + 1).to_string()).copied().unwrap_or(0);
             let (min, max) = range(queue_of(index + 1));
+            if saved_offset > max.0 {
+                self.lowered_from.insert(queue_of(index + 1), QueueOffset(saved_offset));
+            }
             level.next = QueueOffset(saved_offset).clamp(min, max.max(min));
             // Messages that expired locally do not count as delivered, because another broker may have them.
             level.durable_offset = QueueOffset(saved_offset).min(level.next);
@@ -301,6 +306,9 @@ impl Delays {
     ) {
         for (index, level) in self.levels.iter_mut().enumerate() {
             let (min, max) = range(queue_of(index + 1));
+            if level.durable_offset > max {
+                self.lowered_from.insert(queue_of(index + 1), level.durable_offset);
+            }
             level.next = level.next.clamp(min, max.max(min));
             level.durable_offset = level.durable_offset.min(level.next);
             let has_expired_messages = level.pending_deliveries.is_empty() && level.durable_offset < level.next;
@@ -309,6 +317,11 @@ impl Delays {
             level.max_offset = max;
             level.due = now;
         }
+    }
+
+    /// Returns whether an offset that `load` or `resume` has lowered since the last call lay beyond `end_of` its queue.
+    pub(crate) fn take_was_beyond(&mut self, end_of: impl Fn(QueueId) -> QueueOffset) -> bool {
+        std::mem::take(&mut self.lowered_from).into_iter().any(|(queue, offset)| offset > end_of(queue))
     }
 
     /// Moves each idle level back to its durable offset when this broker becomes master or steps down. Later messages

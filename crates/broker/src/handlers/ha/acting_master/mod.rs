@@ -130,11 +130,6 @@ impl PreOnlineSync<'_> {
                 let topic_exists = |topic: &str| topics.get(topic).is_some() || self.context.serves_lmq(topic);
                 let changed = self.consumer_state.offsets.merge_from_slave(now, offsets, topic_exists);
                 tracing::info!(broker = %self.context.label, changed, ?version, "merged the consumer offsets of a slave");
-                // A slave can receive consumer offsets before the messages that they refer to, so the merged offsets
-                // may lie beyond the ends of this master's queues.
-                if self.ha.group.pre_online.as_ref().is_some_and(|pre_online| pre_online.has_lost_power) {
-                    clamp_offsets_after_power_loss(self.consumer_state, self.ha, self.context);
-                }
             }
         }
         Ok(None)
@@ -400,6 +395,10 @@ pub(crate) fn advance_pre_online(
             actions.push(Action::SetUpstream(MasterAddresses::default()));
             OnlineStatus::PreOnline { waits_for: "its epoch to be saved to disk".to_owned() }
         }
+        Step::Online if ha.condition.unsaved_lowering.is_some() => {
+            ha.group.next_step_at = None;
+            OnlineStatus::PreOnline { waits_for: "corrected consumer offsets to be saved to disk".to_owned() }
+        }
         Step::Online => {
             ha.group.pre_online = None;
             ha.group.slaves.on_online();
@@ -414,21 +413,6 @@ pub(crate) fn advance_pre_online(
     };
     ha.record_resync_source();
     actions.extend(ha.group.update_online_status(online_status).map(Action::SetOnlineStatus));
-}
-
-/// Limits consumer offsets to the max offsets of their queues after a master's power failure. Offsets are saved
-/// separately from the commit log, so they may point past its recovered end. Returns whether any offset was lowered.
-pub(crate) fn clamp_offsets_after_power_loss(
-    consumer_state: &mut ConsumerState,
-    ha: &mut HaState,
-    context: &BrokerContext,
-) -> bool {
-    if let Some(pre_online) = &mut ha.group.pre_online {
-        pre_online.has_lost_power = true;
-    }
-    let view = &context.view;
-    let max_offset = |topic: &str, queue| view.next_queue_offset(topic, queue).max(view.queue_range(topic, queue).max);
-    consumer_state.offsets.clamp_to_max_offsets(|topic, queue| Some(max_offset(topic, queue)))
 }
 
 /// Starts replicating from the master described by `info`. Does nothing if `info` has no HA address.

@@ -68,6 +68,8 @@ impl HaState {
             Some("it has no lease from the Controller, or is handing over its role")
         } else if store_failure.is_some() {
             Some("its store has failed")
+        } else if self.condition.unsaved_lowering.is_some() {
+            Some("it has yet to save corrected consumer offsets")
         } else if let Some(limit) = context.view.reached_limit() {
             Some(match limit {
                 StoreLimit::MaxSize => "its store has reached limits.max_store_size",
