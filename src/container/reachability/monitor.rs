@@ -210,9 +210,8 @@ fn is_working_master(broker: &BrokerStatus) -> bool {
         && broker.controller_mode_status().is_none_or(|replica| replica.role == ReplicaRole::Master)
 }
 
-fn outcome_of(kind: ServerKind, reply: Command) -> Outcome {
+pub(super) fn outcome_of(kind: ServerKind, reply: Command) -> Outcome {
     match (reply.code, kind) {
-        (response::NO_PERMISSION, _) => Outcome::Denied,
         (response::SUCCESS, ServerKind::NameServer) => Outcome::Responded(ExtendedClusterInfo::decode(reply).ok()),
         _ => Outcome::Responded(None),
     }

@@ -20,9 +20,6 @@ pub(super) const UNREACHABLE_ROUNDS: u32 = 3;
 /// After a cut, this many rounds suffice for a probe that is in flight to time out, and for the next to succeed.
 const RECOVERY_ROUNDS: u32 = UNREACHABLE_ROUNDS + 2;
 
-/// A server that denies a probe is left alone for this many rounds, because each denial adds to its audit log.
-pub(super) const DENIAL_PAUSE_ROUNDS: u32 = 60;
-
 /// Maximum number of masters that are probed. Further ones count as reachable unless their host is not.
 const PROBED_MASTERS_MAX: usize = 1_024;
 
@@ -78,9 +75,8 @@ pub(super) enum ServerKind {
 
 /// The result of one probe.
 pub(super) enum Outcome {
-    /// The server has responded. A NameServer's response has its brokers, unless it is an error.
+    /// The server has responded. A NameServer's response has its brokers, unless it is an error or a denial.
     Responded(Option<ExtendedClusterInfo>),
-    Denied,
     /// The attempt has failed without waiting, as it does at a closed port.
     Refused,
     TimedOut,
@@ -107,7 +103,6 @@ impl Contact {
 struct Target {
     /// The number of rounds that have begun since its last response.
     missed_rounds: u32,
-    paused_rounds: u32,
     has_responded: bool,
     was_refused: bool,
     is_probe_in_flight: bool,
@@ -126,10 +121,6 @@ impl Target {
 
     /// Returns whether to send a probe.
     fn begin_round(&mut self) -> bool {
-        if self.paused_rounds > 0 {
-            self.paused_rounds -= 1;
-            return false;
-        }
         self.missed_rounds = self.missed_rounds.saturating_add(1);
         if self.contact().is_unreachable() {
             self.view = None;
@@ -178,15 +169,13 @@ impl Observations {
     /// first other host has responded.
     pub(super) fn record(&mut self, address: &str, outcome: Outcome) -> bool {
         let was_unreachable = self.targets.get(address).is_some_and(|target| target.contact().is_unreachable());
-        let has_returned = was_unreachable && matches!(outcome, Outcome::Responded(_) | Outcome::Denied);
+        let has_returned = was_unreachable && matches!(outcome, Outcome::Responded(_));
         if has_returned && self.verdict().report.is_cut_off {
             self.recovery_rounds = RECOVERY_ROUNDS;
         }
         let Some(target) = self.targets.get_mut(address) else { return false };
-        let responded = Target { has_responded: true, ..Target::default() };
         match outcome {
-            Outcome::Responded(view) => *target = Target { view, ..responded },
-            Outcome::Denied => *target = Target { paused_rounds: DENIAL_PAUSE_ROUNDS, ..responded },
+            Outcome::Responded(view) => *target = Target { view, has_responded: true, ..Target::default() },
             failure => {
                 target.is_probe_in_flight = false;
                 target.was_refused = matches!(failure, Outcome::Refused);

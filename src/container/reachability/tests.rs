@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mqcontainer_protocol::body::hosts::ListedHost;
 use mqcontainer_protocol::body::route::{BrokerData, ExtendedClusterInfo};
-use mqcontainer_protocol::codes::language;
+use mqcontainer_protocol::codes::{language, response};
 use mqcontainer_protocol::command::{Command, FLAG_FROM_PROXY};
 use mqcontainer_protocol::headers::namesrv::route_query;
 use mqcontainer_protocol::topic_name::SYNC_BROKER_MEMBER_PREFIX;
 
+use super::monitor::outcome_of;
 use super::name_server::is_stock_route_query;
 use super::observations::{
-    DENIAL_PAUSE_ROUNDS, Listing, MASTER_PROBES_PER_ROUND, Observations, Outcome, ServerKind, ThisHost,
-    UNREACHABLE_ROUNDS,
+    Listing, MASTER_PROBES_PER_ROUND, Observations, Outcome, ServerKind, ThisHost, UNREACHABLE_ROUNDS,
 };
 use super::verdict::{Standing, Verdict};
 
@@ -264,13 +264,12 @@ fn a_signed_probe_never_goes_to_an_address_that_anybody_could_have_registered() 
 }
 
 #[test]
-fn a_server_that_denies_a_probe_is_reachable_and_left_alone() {
-    let mut scene = Scene { failing: &["b:9"], failure: || Outcome::Denied, ..Scene::new(&[]) };
-    let probes = |scene: &Scene| scene.probed.iter().filter(|address| *address == "b:9").count();
-    assert!(scene.run(DENIAL_PAUSE_ROUNDS + 1).report.unreachable_hosts.is_empty());
-    assert_eq!(probes(&scene), 1);
-    scene.run(1);
-    assert_eq!(probes(&scene), 2);
+fn a_server_that_denies_a_probe_is_reachable_and_hides_no_later_cut() {
+    let denial = || outcome_of(ServerKind::NameServer, Command { code: response::NO_PERMISSION, ..Command::default() });
+    let mut scene = Scene { failing: &["b", "c"], failure: denial, ..Scene::new(&[]) };
+    assert!(scene.run(SETTLE_ROUNDS).report.unreachable_hosts.is_empty());
+    scene.failure = || Outcome::TimedOut;
+    assert_eq!(scene.run(SETTLE_ROUNDS).standing, Standing::CutOff);
 }
 
 #[test]
