@@ -426,8 +426,9 @@ async fn start_namesrv(
         process_status: Arc::clone(process_status),
     });
     let admission = Admission::new(Port::NameServer, AdmissionLimits::default(), Arc::clone(&env.clock));
-    let port_table =
-        port_table.with_guard(access.create_server_guard(Port::NameServer, PortKind::NameServer, NAMESRV_OWNER));
+    let port_table = port_table
+        .with_guard(access.create_server_guard(Port::NameServer, PortKind::NameServer, NAMESRV_OWNER))
+        .with_local_only(reachability.watch_name_server_closure());
     let open = |port| {
         let address = SocketAddr::new(options.bind, port);
         port_table.open(&NAMESRV_OWNER.into(), address, Some(&admission), Arc::clone(&service))

@@ -1,6 +1,8 @@
 //! What a host does, and reports, when it loses some or all of the others. The stock clients' side is in
 //! `tests/interop/moving_masters/partitions.rs`.
 
+use std::io::ErrorKind;
+
 use mqcontainer_protocol::codes::{language, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::namesrv::route_query;
@@ -98,6 +100,38 @@ async fn a_broker_without_a_master_takes_no_running_host_out_of_rotation() {
     until_status(cluster.host("a"), "/readyz?broker=all", 200).await;
     until_status(cluster.host("a"), "/servingz", 200).await;
     assert_eq!(http_get(cluster.host("a"), FOR_KUBERNETES).await.0, 503);
+}
+
+#[test]
+fn a_name_server_that_hears_no_other_host_refuses_other_machines_and_serves_its_own() -> TestResult<()> {
+    run_isolated(|| tokio::runtime::Runtime::new()?.block_on(deafen_host()))
+}
+
+async fn deafen_host() -> TestResult<()> {
+    let (network, [a, b, c]) = (Network::create(0, 3)?, [1, 2, 3].map(network::Host));
+    let mut cluster = Cluster::builder(Mode::Dledger).build();
+    cluster.move_into(&network);
+    cluster.start();
+    cluster.await_ready(3);
+    let namesrv = cluster.host("c").namesrv();
+
+    network.set_link(a, c, LinkCondition::BLOCKED);
+    network.set_link(b, c, LinkCondition::BLOCKED);
+    let is_refused =
+        || std::net::TcpStream::connect(&namesrv).is_err_and(|it| it.kind() == ErrorKind::ConnectionRefused);
+    until("clients find the port closed", async || is_refused()).await;
+    let listing = cluster.host("c").run(&format!("mqadmin getNamesrvConfig -n {namesrv}"));
+    assert!(listing.stdout.contains("listenPort"), "{listing:?}");
+    assert!(is_refused());
+
+    network.heal();
+    until_status(cluster.host("c"), "/servingz", 200).await;
+    until("clients get routes again", async || {
+        let Ok(mut connection) = RawConnection::connect(&namesrv).await else { return false };
+        connection.call(&query_in(language::JAVA)).await.is_ok_and(|route| route.code == response::SUCCESS)
+    })
+    .await;
+    Ok(())
 }
 
 #[test]

@@ -14,6 +14,7 @@ use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 
 use crate::Resolver;
+use crate::acceptor::connect_to_local_only;
 
 /// How long `connect_from` waits for a connection from the preferred source address.
 const PREFERRED_SOURCE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -119,7 +120,12 @@ impl Stream {
     /// The operating system's error.
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     pub async fn connect_resolved(address: SocketAddr) -> io::Result<Stream> {
-        let socket = TcpStream::connect(address).await?;
+        let socket = match TcpStream::connect(address).await {
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                connect_to_local_only(address).await.ok_or(error)?
+            }
+            result => result?,
+        };
         let remote = socket.peer_addr()?;
         Ok(Stream::new(socket, remote))
     }

@@ -32,6 +32,7 @@ use mqcontainer_protocol::codes::response;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_remoting::{Counters, Greeter, Service, Transport};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 pub mod access;
 mod admission;
@@ -112,6 +113,7 @@ pub struct PortTable {
     greeter: Option<Arc<dyn Greeter>>,
     guard: Option<Arc<RegisteredGuard>>,
     trust: Option<PortTrust>,
+    local_only: Option<watch::Receiver<bool>>,
 }
 
 struct Shared {
@@ -144,7 +146,14 @@ impl PortTable {
     #[must_use]
     pub fn new(transport: &Arc<Transport>, tasks: &Tasks) -> PortTable {
         let shared = Shared { transport: Arc::clone(transport), ports: Mutex::default() };
-        PortTable { shared: Arc::new(shared), tasks: tasks.clone(), greeter: None, guard: None, trust: None }
+        PortTable {
+            shared: Arc::new(shared),
+            tasks: tasks.clone(),
+            greeter: None,
+            guard: None,
+            trust: None,
+            local_only: None,
+        }
     }
 
     /// Returns a handle to the same table whose new ports run in the task group `tasks`.
@@ -171,6 +180,12 @@ impl PortTable {
     #[must_use]
     pub fn with_trust(&self, trust: Option<PortTrust>) -> PortTable {
         PortTable { trust, ..self.clone() }
+    }
+
+    /// Returns a handle to the same table whose new ports refuse other machines while the value of `local_only` is true.
+    #[must_use]
+    pub fn with_local_only(&self, local_only: watch::Receiver<bool>) -> PortTable {
+        PortTable { local_only: Some(local_only), ..self.clone() }
     }
 
     /// Binds `address` for `owner` and starts serving immediately. Port 0 selects a free port.
@@ -209,7 +224,7 @@ impl PortTable {
         };
         let tasks = self.tasks.child();
         let listener = listener.greeted_by(self.greeter.clone()).with_trust(self.trust.clone());
-        listener.serve(owner, service, &self.shared.transport, &tasks);
+        listener.with_local_only(self.local_only.clone()).serve(owner, service, &self.shared.transport, &tasks);
         tracing::info!(%owner, address = %status.address, "listening");
         Ok(OpenPort { port_table: self.clone(), status, tasks })
     }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use mqcontainer_auth::trust::PortTrust;
 use mqcontainer_env::{AcceptError, AcceptedConnection, Acceptor, ListeningSocket, TaskKind, Tasks};
+use tokio::sync::watch;
 
 use super::Counters;
 use super::counters::add;
@@ -38,6 +39,7 @@ pub struct Listener {
     counters: Arc<Counters>,
     greeter: Option<Arc<dyn Greeter>>,
     trust: Option<PortTrust>,
+    local_only: Option<watch::Receiver<bool>>,
 }
 
 /// Binds a port; port 0 selects a free one. Must be called inside the runtime.
@@ -47,7 +49,7 @@ pub struct Listener {
 pub fn bind(address: SocketAddr, backlog: i32) -> io::Result<Listener> {
     let socket = mqcontainer_env::listen(address, backlog)?;
     let local = socket.local_addr()?;
-    Ok(Listener { socket, local, counters: Arc::default(), greeter: None, trust: None })
+    Ok(Listener { socket, local, counters: Arc::default(), greeter: None, trust: None, local_only: None })
 }
 
 impl Listener {
@@ -83,6 +85,13 @@ impl Listener {
         Listener { trust, ..self }
     }
 
+    /// Makes the port refuse new connections from other machines while the value of `local_only` is true. If a change
+    /// fails, it is repeated when the value is next sent.
+    #[must_use]
+    pub fn with_local_only(self, local_only: Option<watch::Receiver<bool>>) -> Listener {
+        Listener { local_only, ..self }
+    }
+
     /// Serves until `tasks` is cancelled. The port then stops accepting and reading, writes outstanding responses for
     /// at most [`Limits::drain`](super::Limits::drain), and closes. All its tasks belong to `tasks`, so `tasks.ended()`
     /// waits until the port and its connections are closed.
@@ -98,7 +107,8 @@ impl Listener {
             trust: self.trust.map(Arc::new),
         };
         let registration = PortRegistration::new(&port);
-        tasks.spawn(TaskKind::Listener, owner, port.run(self.socket, self.greeter, registration));
+        let local_only = self.local_only.unwrap_or_else(|| watch::channel(false).1);
+        tasks.spawn(TaskKind::Listener, owner, port.run(self.socket, self.greeter, registration, local_only));
     }
 }
 
@@ -116,7 +126,13 @@ pub(super) struct Port {
 }
 
 impl Port {
-    async fn run(self, socket: ListeningSocket, greeter: Option<Arc<dyn Greeter>>, registration: PortRegistration) {
+    async fn run(
+        self,
+        socket: ListeningSocket,
+        greeter: Option<Arc<dyn Greeter>>,
+        registration: PortRegistration,
+        mut local_only: watch::Receiver<bool>,
+    ) {
         let mut acceptor = Acceptor::new(socket, &self.owner, self.transport.connection_limit());
         // Only the Proxy's ports have a greeter. They serve only clients, so they need no reserved slots for servers.
         if greeter.is_none() {
@@ -126,10 +142,20 @@ impl Port {
         let cancelled = self.tasks.cancelled();
         tokio::pin!(cancelled);
         let mut revocations = Box::pin(self.close_revoked_connections());
+        let mut has_switch_failed = false;
         loop {
             tokio::select! {
                 biased;
                 () = &mut cancelled => break,
+                Ok(()) = local_only.changed() => {
+                    let is_on = *local_only.borrow_and_update();
+                    let failure = acceptor.set_local_only(is_on, BACKLOG).err();
+                    if let Some(error) = failure.as_ref().filter(|_| !has_switch_failed) {
+                        let action = if is_on { "close" } else { "reopen" };
+                        tracing::warn!(address = %self.local, %error, "cannot {action} the port for other machines; retrying");
+                    }
+                    has_switch_failed = failure.is_some();
+                }
                 never = &mut revocations => match never {},
                 _ = sweep.tick() => self.open_connections.sweep(&self.transport),
                 accept_result = acceptor.next() => match accept_result {

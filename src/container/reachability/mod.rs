@@ -20,6 +20,7 @@ mod verdict;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 pub(super) use monitor::start;
 pub(super) use verdict::Standing;
@@ -30,6 +31,8 @@ use verdict::Verdict;
 pub(crate) struct Reachability {
     verdict: Mutex<Arc<Verdict>>,
     route_clients: Mutex<name_server::RouteClients>,
+    /// The latest `Verdict::closes_name_server`.
+    is_name_server_closed: watch::Sender<bool>,
 }
 
 impl Reachability {

@@ -199,6 +199,7 @@ impl Monitor {
             .route_clients
             .lock()
             .set_turned_away(verdict.turns_route_clients_away, self.shared.env.clock.monotonic());
+        reachability.is_name_server_closed.send_replace(verdict.closes_name_server);
         log_changes(&reachability.verdict(), &verdict);
         *reachability.verdict.lock() = Arc::new(verdict);
     }
@@ -224,6 +225,9 @@ fn log_changes(before: &Verdict, after: &Verdict) {
         ),
         (true, false) => tracing::info!("this host is no longer cut off, and serves clients again"),
         _ => {}
+    }
+    if after.closes_name_server && !before.closes_name_server {
+        tracing::warn!("the NameServer refuses other machines until another host responds; run commands on this host");
     }
     for (broker, address) in &after.report.unreachable_masters {
         if before.report.unreachable_masters.get(broker) != Some(address) {

@@ -1,9 +1,13 @@
 //! Sends the stock clients of a NameServer to another one if it is cut off or has no brokers, as on the hosts of a site
 //! that has been replaced. They keep their routes meanwhile.
 //!
-//! A query is refused as after a restart ([`Refusals`]). Go's client instead loses its connection at once, because it
-//! repeats a query at the next NameServer only if it got no response. Idle connections are closed too, so that a client
-//! does not spend its next poll here.
+//! A client without a route fails on any error, and Go's waits out a closed connection. Only a port that is closed sends
+//! them on in time, so it refuses other machines while the other hosts may be running. The commands on this host still
+//! get in.
+//!
+//! While the port must stay open, a query is refused as after a restart ([`Refusals`]). Go's client instead loses its
+//! connection at once, because it repeats a query at the next NameServer only if it got no response. Idle connections
+//! are closed too, so that a client does not spend its next poll here.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,6 +21,7 @@ use mqcontainer_protocol::codes::{language, request, response};
 use mqcontainer_protocol::command::{Command, FLAG_FROM_PROXY};
 use mqcontainer_protocol::topic_name::SYNC_BROKER_MEMBER_PREFIX;
 use mqcontainer_remoting::{Connection, ConnectionId, Request, Service};
+use tokio::sync::watch;
 
 use super::Reachability;
 use super::monitor::is_monitored;
@@ -62,6 +67,11 @@ struct GatedNameServer {
 }
 
 impl Reachability {
+    /// Returns whether the NameServer's ports refuse other machines. The value is sent in every round.
+    pub(crate) fn watch_name_server_closure(&self) -> watch::Receiver<bool> {
+        self.is_name_server_closed.subscribe()
+    }
+
     /// Returns a service that passes requests to `name_server`, except for those that this host turns away.
     pub(crate) fn gate_name_server(
         self: &Arc<Self>,

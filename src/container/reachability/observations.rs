@@ -217,6 +217,7 @@ impl Observations {
         let (silent_brokers, slow_brokers) = silent_replicas
             .partition(|address| hosts.get(this_host.host_of(address)).is_some_and(|host| host.is_unreachable()));
         let has_view = self.targets.values().any(|target| target.view.is_some());
+        let turns_route_clients_away = standing != Standing::Serving && !this_host.has_readable_slave;
         Verdict {
             standing,
             is_undecided: standing == Standing::Serving
@@ -225,12 +226,21 @@ impl Observations {
                 && !has_master,
             has_nothing_to_serve: this_host.awaits_operator && has_view && self.master_names().is_empty(),
             report,
-            turns_route_clients_away: standing != Standing::Serving && !this_host.has_readable_slave,
+            turns_route_clients_away,
+            closes_name_server: turns_route_clients_away && self.may_clients_reach_other_name_server(&hosts),
             silent_brokers,
             slow_brokers,
             silent_hosts: silent_hosts.map(|(host, _)| (*host).to_owned()).collect(),
             names_with_master: has_view.then(|| self.master_names()),
         }
+    }
+
+    /// Returns whether another host has a NameServer, and all `hosts` are silent. One that refuses connections is down or
+    /// has closed its own NameServer, and two closed hosts might never find each other again.
+    fn may_clients_reach_other_name_server(&self, hosts: &BTreeMap<&str, Contact>) -> bool {
+        let this_host = &self.this_host;
+        hosts.values().all(|contact| *contact == Contact::Silent)
+            && this_host.name_servers.iter().any(|address| hosts.contains_key(this_host.host_of(address)))
     }
 
     /// Adds the masters that the clients of this host's Proxy or NameServer cannot use.

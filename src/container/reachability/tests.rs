@@ -273,6 +273,22 @@ fn a_server_that_denies_a_probe_is_reachable_and_hides_no_later_cut() {
 }
 
 #[test]
+fn the_name_server_closes_only_while_clients_may_reach_another_one() {
+    let closes = |adjust: fn(&mut Scene)| {
+        let mut scene = Scene::new(&["b:2"]);
+        adjust(&mut scene);
+        assert!(!scene.run(SETTLE_ROUNDS).closes_name_server);
+        scene.failing = &["b", "c"];
+        scene.run(SETTLE_ROUNDS).closes_name_server
+    };
+    assert!(closes(|_| {}));
+    assert!(!closes(|scene| scene.failure = || Outcome::Refused), "the other hosts are down");
+    assert!(!closes(|scene| scene.this_host.name_servers.truncate(1)), "it is the only one");
+    assert!(!closes(|scene| scene.this_host.has_readable_slave = true));
+    assert!(!closes(|scene| scene.this_host.has_working_master = true));
+}
+
+#[test]
 fn only_the_route_queries_of_stock_clients_are_turned_away() {
     assert!(is_stock_route_query(&Command { language: language::JAVA, ..route_query("t") }));
     assert!(is_stock_route_query(&Command { language: language::GO, ..route_query("t") }));

@@ -53,6 +53,8 @@ pub(crate) struct Verdict {
     pub(crate) report: ReachabilityReport,
     /// Whether the NameServer sends stock clients to another one.
     pub(super) turns_route_clients_away: bool,
+    /// Whether it also refuses all connections from other machines.
+    pub(super) closes_name_server: bool,
     /// The addresses of the brokers that are silent along with their host.
     pub(super) silent_brokers: BTreeSet<String>,
     /// The addresses of the other silent brokers, which may only be overloaded.

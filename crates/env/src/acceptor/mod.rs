@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use limit::{ConnectionLimit, Permit, WhenFull};
+pub(crate) use socket::connect_to_local_only;
 pub use socket::{ListeningSocket, listen};
 
 use super::mailbox::Receiver;
@@ -85,6 +86,17 @@ impl Acceptor {
     #[must_use]
     pub fn with_fallback_limit(self, fallback_limit: &Arc<ConnectionLimit>) -> Acceptor {
         Acceptor { fallback_limit: Some(Arc::clone(fallback_limit)), ..self }
+    }
+
+    /// Sets whether other machines find the port closed. Open connections stay. `backlog` is that of [`listen`].
+    ///
+    /// # Errors
+    /// Linux before 5.7 permits this only with `CAP_NET_RAW`, or another process has taken the port.
+    pub fn set_local_only(&mut self, is_on: bool, backlog: i32) -> io::Result<()> {
+        match &mut self.source {
+            ConnectionSource::Listener(socket) => socket.set_local_only(is_on, backlog),
+            ConnectionSource::Handoff(_) => Ok(()),
+        }
     }
 
     fn with_source(source: ConnectionSource, owner: &Arc<str>, limit: &Arc<ConnectionLimit>) -> Acceptor {

@@ -4,7 +4,11 @@ use std::io;
 use std::net::{Shutdown, SocketAddr};
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
+use crate::interface_addresses;
+
+const LOOPBACK_DEVICE: &[u8] = b"lo";
 
 /// Binds a port; port 0 selects a free one. The kernel keeps up to `backlog` connections until they are accepted. Must
 /// be called inside the runtime.
@@ -21,6 +25,19 @@ pub fn listen(address: SocketAddr, backlog: i32) -> io::Result<ListeningSocket> 
     TcpListener::from_std(socket.into()).map(ListeningSocket)
 }
 
+/// Connects to a port of this machine that refuses other machines ([`ListeningSocket::set_local_only`]). The kernel
+/// attributes an ordinary connection to the device that has the address, so such a port refuses that too.
+pub(crate) async fn connect_to_local_only(address: SocketAddr) -> Option<TcpStream> {
+    let ip = address.ip();
+    if ip.is_ipv6() || ip.is_loopback() || !interface_addresses().contains(&ip) {
+        return None;
+    }
+    let socket = TcpSocket::new_v4().ok()?;
+    socket.bind_device(Some(LOOPBACK_DEVICE)).ok()?;
+    socket.bind(SocketAddr::new(ip, 0)).ok()?;
+    socket.connect(address).await.ok()
+}
+
 /// A listening TCP socket. Its port can be bound again as soon as it is dropped.
 #[derive(Debug)]
 pub struct ListeningSocket(pub(super) TcpListener);
@@ -32,6 +49,23 @@ impl ListeningSocket {
     /// The operating system's error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
+    }
+
+    /// Sets whether the kernel refuses new connections from other machines, as if nothing listened. A socket at one IPv6
+    /// address stays open, because this machine could not connect to it either.
+    pub(super) fn set_local_only(&mut self, is_on: bool, backlog: i32) -> io::Result<()> {
+        let (address, socket) = (self.local_addr()?, SockRef::from(&self.0));
+        if socket.device()?.is_some() == is_on || address.is_ipv6() && !address.ip().is_unspecified() {
+            return Ok(());
+        }
+        if is_on {
+            return socket.bind_device(Some(LOOPBACK_DEVICE));
+        }
+        // Only a privileged process can release a socket from its device, so a new one takes its place.
+        let _shutdown_result = socket.shutdown(Shutdown::Read);
+        let replacement = listen(address, backlog).inspect_err(|_| drop(socket.listen(backlog)))?;
+        *self = replacement;
+        Ok(())
     }
 
     pub(super) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
