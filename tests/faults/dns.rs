@@ -3,6 +3,8 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
+use mqcontainer_env::Resolver;
+
 use crate::support::cluster::{Cluster, Host, Mode};
 use crate::support::name_service::{DnsCondition, NameService};
 use crate::support::namespaces::run_isolated;
@@ -36,6 +38,22 @@ fn controller_mode_fails_over_while_all_names_are_denied() -> TestResult<()> {
     with_dns(async |dns| {
         let cluster = Cluster::builder(Mode::Controller).host_names(&dns).proxies().settings(TWO_COPIES).start();
         fail_over_and_move(cluster, &dns, DnsCondition::Denying).await
+    })
+}
+
+/// glibc reports only the result of the last source.
+#[test]
+fn an_outage_is_no_denial_although_another_source_follows_dns() -> TestResult<()> {
+    with_dns(async |dns| {
+        dns.set_sources("dns files")?;
+        let resolver = Resolver::system();
+        dns.set_condition(DnsCondition::Failing);
+        assert!(resolver.resolve("during-outage.test:1").await.is_err());
+        assert!(!resolver.is_denied("during-outage.test:1"));
+        dns.set_condition(DnsCondition::Working);
+        assert!(resolver.resolve("deleted.test:1").await.is_err());
+        assert!(resolver.is_denied("deleted.test:1"));
+        Ok(())
     })
 }
 

@@ -38,7 +38,7 @@ pub enum DnsCondition {
 #[derive(Clone)]
 pub struct NameService {
     zone: Arc<Mutex<Zone>>,
-    _files: Arc<TempDir>,
+    files: Arc<TempDir>,
 }
 
 #[derive(Default)]
@@ -60,10 +60,15 @@ impl NameService {
             files.path().display()
         ))?;
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 53))?;
-        let service = NameService { zone: Arc::default(), _files: Arc::new(files) };
+        let service = NameService { zone: Arc::default(), files: Arc::new(files) };
         let zone = Arc::clone(&service.zone);
         std::thread::spawn(move || serve(&socket, &zone));
         Ok(service)
+    }
+
+    /// Replaces the sources of host names in `nsswitch.conf`. Call it before the first lookup of the processes concerned.
+    pub fn set_sources(&self, sources: &str) -> TestResult<()> {
+        Ok(std::fs::write(self.files.path().join("nsswitch.conf"), format!("hosts: {sources}\n"))?)
     }
 
     pub fn set_condition(&self, condition: DnsCondition) {

@@ -10,12 +10,13 @@
 
 mod attempts;
 mod name;
+mod system;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -124,10 +125,9 @@ impl Target<'_> {
 
 impl Resolver {
     /// Returns the resolver of this process.
-    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     pub fn system() -> &'static Resolver {
         static SYSTEM: LazyLock<Resolver> = LazyLock::new(|| Resolver {
-            look_up: Arc::new(|host| Ok((host, 0).to_socket_addrs()?.collect())),
+            look_up: Arc::new(system::look_up),
             clock: Arc::new(SystemClock::new()),
             state: Arc::default(),
         });

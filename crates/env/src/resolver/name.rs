@@ -36,6 +36,12 @@ const DENIALS: [&str; 4] = [
     "Name has no usable address",
 ];
 
+/// Returns whether the error of a lookup says that the name does not exist.
+pub(super) fn is_denial(error: &io::Error) -> bool {
+    let text = error.to_string();
+    DENIALS.iter().any(|denial| text.ends_with(denial))
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Name {
     /// The last successful answer. No failure removes it, because a DNS server in trouble may also deny that a name exists.
@@ -134,9 +140,8 @@ impl Name {
         let mut has_moved = false;
         let problem = match answer {
             Err(error) => {
-                let problem = error.to_string();
-                self.is_denied |= DENIALS.iter().any(|denial| problem.ends_with(denial));
-                Some(problem)
+                self.is_denied |= is_denial(&error);
+                Some(error.to_string())
             }
             Ok(addresses) if addresses.is_empty() => Some("the name has no address".to_owned()),
             Ok(mut addresses) => {
