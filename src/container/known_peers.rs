@@ -1,7 +1,8 @@
 //! Tells the ports who needs no credentials: this machine, the named servers and the trusted networks.
 //!
 //! A name stands for its last known addresses, so a failover needs no DNS. The names are looked up before the ports open,
-//! periodically (`peer_names`), in a reload, and whenever a stranger appears.
+//! periodically (`peer_names`), in a reload, and whenever a stranger appears. A name that DNS has deleted counts only while
+//! a server still accepts connections under it, because its addresses may be given to other hosts.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,7 +13,7 @@ use futures_util::future::join_all;
 use mqcontainer_auth::AddressList;
 use mqcontainer_auth::trust::{KnownPeers, PortKind, Trust};
 use mqcontainer_config::{Config, access_remedies};
-use mqcontainer_env::{Resolver, TaskKind, Tasks, interface_addresses};
+use mqcontainer_env::{Resolver, Stream, TaskKind, Tasks, interface_addresses};
 use parking_lot::Mutex;
 
 use super::controller::Controller;
@@ -25,6 +26,9 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 /// The pause after a round that a stranger has caused, so that strangers cannot flood DNS.
 const LOOKUP_PAUSE: Duration = Duration::from_millis(250);
 
+/// The pause between two checks of the deleted names, and the timeout of their connections.
+const DELETED_NAME_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The minimum time between two log lines about refused strangers.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -34,6 +38,8 @@ pub(super) struct PeerDirectory {
     /// It stays locked while the peers are published, so that an older result cannot replace a newer one.
     file: Mutex<FileRules>,
     running: OnceLock<RunningServers>,
+    /// The `host:port` of all named servers at the last refresh.
+    names: Mutex<BTreeSet<String>>,
 }
 
 /// What the file said at the start or at the last reload.
@@ -75,12 +81,17 @@ impl PeerDirectory {
             trusted_networks: config.trusted_networks.clone().unwrap_or_default(),
             has_broker_users: config.has_broker_users(),
         };
-        let directory = PeerDirectory { trust: trust.clone(), file: Mutex::new(file), running: OnceLock::new() };
+        let directory = PeerDirectory {
+            trust: trust.clone(),
+            file: Mutex::new(file),
+            running: OnceLock::new(),
+            names: Mutex::default(),
+        };
         directory.refresh().await;
         Arc::new(directory)
     }
 
-    /// Starts the task that reacts to strangers.
+    /// Starts the task that reacts to strangers and to deleted names.
     pub(super) fn start(self: &Arc<Self>, running: RunningServers, tasks: &Tasks) {
         self.running.get_or_init(|| running);
         let (directory, parent) = (Arc::clone(self), tasks.clone());
@@ -88,6 +99,7 @@ impl PeerDirectory {
             tokio::select! {
                 () = parent.cancelled() => {}
                 () = directory.look_up_for_strangers() => {}
+                () = directory.check_deleted_names() => {}
                 () = directory.log_refusals() => {}
             }
         }));
@@ -136,6 +148,7 @@ impl PeerDirectory {
         let names = &servers | &self.file.lock().servers;
         let lookups = join_all(Vec::from_iter(names.iter().map(|name| resolver.resolve(name))));
         drop(tokio::time::timeout(LOOKUP_TIMEOUT, lookups).await);
+        *self.names.lock() = names;
 
         let this_machine = sorted(interface_addresses());
         let file = self.file.lock();
@@ -153,6 +166,19 @@ impl PeerDirectory {
         }
     }
 
+    async fn check_deleted_names(&self) {
+        let resolver = Resolver::system();
+        loop {
+            tokio::time::sleep(DELETED_NAME_INTERVAL).await;
+            let deleted = Vec::from_iter(self.names.lock().iter().filter(|name| resolver.is_denied(name)).cloned());
+            if !deleted.is_empty() {
+                let hosts = BTreeSet::from_iter(deleted.iter().map(|name| resolver.servers_of_deleted_name(name)));
+                join_all(Vec::from_iter(hosts.into_iter().map(try_servers))).await;
+                self.refresh().await;
+            }
+        }
+    }
+
     async fn log_refusals(&self) {
         let mut refusals = self.trust.subscribe_to_refusals();
         // A stranger may have come while the container was starting.
@@ -163,6 +189,18 @@ impl PeerDirectory {
             tokio::time::sleep(WARNING_INTERVAL).await;
         }
     }
+}
+
+/// Lets the resolver find out whether any of a host's `servers` remains. The first usually settles that.
+async fn try_servers(servers: Vec<String>) {
+    let Some((first, others)) = servers.split_first() else { return };
+    if !accepts_connections(first).await {
+        join_all(Vec::from_iter(others.iter().map(|server| accepts_connections(server)))).await;
+    }
+}
+
+async fn accepts_connections(server: &str) -> bool {
+    matches!(tokio::time::timeout(DELETED_NAME_INTERVAL, Stream::connect(server)).await, Ok(Ok(_)))
 }
 
 /// DNS varies the order of its answers, which must not count as a change.

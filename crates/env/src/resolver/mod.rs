@@ -183,20 +183,29 @@ impl Resolver {
         }
     }
 
-    /// Returns the last known addresses of `address` (`host:port`) without a lookup, or none if both the name and the
-    /// server are gone.
+    /// Returns the last known addresses of `address` (`host:port`) without a lookup, or none if the name and all
+    /// servers under it are gone.
     #[doc(hidden)]
     pub fn known_addresses(&self, address: &str) -> Vec<IpAddr> {
         match Target::parse(address) {
             Ok(Target::Ip(address)) => vec![address.ip()],
-            Ok(Target::Name { host, port }) => {
+            Ok(Target::Name { host, .. }) => {
                 let state = self.state.lock();
                 let name = state.names.get(host).map(watch::Sender::borrow);
-                let name = name.filter(|name| !name.is_gone(self.clock.monotonic(), port));
+                let name = name.filter(|name| !name.is_host_gone(self.clock.monotonic()));
                 name.iter().flat_map(|name| name.addresses()).map(SocketAddr::ip).collect()
             }
             Err(_) => Vec::new(),
         }
+    }
+
+    /// If DNS denies the name in `address` (`host:port`), returns the `host:port` of the servers that keep its addresses
+    /// known. Only a connection attempt reveals that one of them has stopped.
+    pub fn servers_of_deleted_name(&self, address: &str) -> Vec<String> {
+        let Ok(Target::Name { host, .. }) = Target::parse(address) else { return Vec::new() };
+        let (state, now) = (self.state.lock(), self.clock.monotonic());
+        let name = state.names.get(host).map(watch::Sender::borrow).filter(|name| name.is_denied());
+        name.iter().flat_map(|name| name.remaining_ports(now)).map(|port| format!("{host}:{port}")).collect()
     }
 
     /// Returns whether `address` (`host:port`) has a name for which no address is known.
@@ -219,6 +228,7 @@ impl Resolver {
     }
 
     async fn addresses(&self, name: &watch::Sender<Name>, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+        name.send_modify(|name| name.on_port_needed(port));
         let wait = name.borrow().wait_for_answer(self.clock.monotonic());
         if !wait.is_zero() {
             let (mut changes, completed) = (name.subscribe(), name.borrow().completed_lookups());

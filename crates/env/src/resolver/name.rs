@@ -1,6 +1,6 @@
 //! What is known about one host name, and the pure decisions about it. Times are monotonic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -24,8 +24,8 @@ const ADDRESSES_MAX: usize = 128;
 /// returned without being needed.
 const LOST_PORT_TIME: Duration = Duration::from_secs(30);
 
-/// The maximum number of lost ports of a name. At the limit, the one that failed longest ago is forgotten.
-const LOST_PORTS_MAX: usize = 1024;
+/// The maximum number of ports of a name, and of lost ones. At the limit, the oldest loss is forgotten.
+const PORTS_MAX: usize = 1024;
 
 /// The texts of `EAI_NONAME` and `EAI_NODATA` in glibc and musl. The standard library reports only the text of such a code.
 /// It is not translated, because this program never sets a locale.
@@ -48,6 +48,8 @@ pub(super) struct Name {
     addresses: Vec<SocketAddr>,
     /// Whether DNS has said, since its last successful answer, that the name does not exist.
     is_denied: bool,
+    /// The ports that have been needed under this name.
+    ports: BTreeSet<u16>,
     /// The ports at `addresses` whose last connection attempt has failed.
     lost_ports: BTreeMap<u16, Failures>,
     /// Set if the last lookup failed or was slow.
@@ -95,6 +97,23 @@ impl Name {
     /// For the first moment, further attempts are allowed, because their refusal shortens a failover.
     pub(super) fn is_gone(&self, now: Duration, port: u16) -> bool {
         self.is_denied && self.lost_ports.get(&port).is_some_and(|failures| now >= failures.first + MOVE_TIME_MIN)
+    }
+
+    /// Returns the ports whose servers are not gone.
+    pub(super) fn remaining_ports(&self, now: Duration) -> impl Iterator<Item = u16> {
+        self.ports.iter().copied().filter(move |port| !self.is_gone(now, *port))
+    }
+
+    /// Returns whether the name is deleted and none of its servers remains, so that nothing vouches for its addresses.
+    pub(super) fn is_host_gone(&self, now: Duration) -> bool {
+        self.is_denied && self.remaining_ports(now).next().is_none()
+    }
+
+    /// Port 0 stands for the host alone.
+    pub(super) fn on_port_needed(&mut self, port: u16) {
+        if port != 0 && self.ports.len() < PORTS_MAX {
+            self.ports.insert(port);
+        }
     }
 
     /// Returns whether the loss of `port` is yet to be logged, which the caller must then do.
@@ -174,7 +193,7 @@ impl Name {
 
     pub(super) fn on_port_lost(&mut self, now: Duration, port: u16) {
         self.lost_ports.entry(port).or_insert(Failures { first: now, last: now, is_reported: false }).last = now;
-        if self.lost_ports.len() > LOST_PORTS_MAX
+        if self.lost_ports.len() > PORTS_MAX
             && let Some((&oldest, _)) = self.lost_ports.iter().min_by_key(|(_, failures)| failures.last)
         {
             self.lost_ports.remove(&oldest);

@@ -177,6 +177,7 @@ async fn a_lost_port_of_a_deleted_name_is_left_alone_until_the_name_returns() {
 async fn all_addresses_of_a_name_stay_known_until_both_it_and_its_server_are_gone() {
     let fixture = Fixture::with_known_peer().await;
     fixture.look_up(Ok(vec![address(1), address(2)])).await;
+    fixture.resolve().await;
     for answer in [outage(), denial()] {
         fixture.look_up(answer).await;
         assert_eq!(fixture.resolver.known_addresses("peer:80"), [1, 2].map(|host| address(host).ip()));
@@ -184,6 +185,28 @@ async fn all_addresses_of_a_name_stay_known_until_both_it_and_its_server_are_gon
     fixture.refusal().await;
     fixture.advance(SECOND);
     assert!(fixture.resolver.known_addresses("peer:80").is_empty());
+}
+
+#[tokio::test]
+async fn a_host_without_a_port_is_known_until_its_name_and_its_last_server_are_gone() {
+    let fixture = Fixture::with_known_peer().await;
+    let is_known = || !fixture.resolver.known_addresses("peer:0").is_empty();
+    fixture.look_up(outage()).await;
+    assert!(is_known());
+    fixture.look_up(denial()).await;
+    assert!(!is_known(), "no server has ever been known there");
+    assert!(fixture.reaches("peer:81").await);
+    fixture.refusal().await;
+    fixture.look_up(denial()).await;
+    assert!(is_known(), "one broker's stop must not lock out its neighbors");
+    assert_eq!(fixture.resolver.servers_of_deleted_name("peer:0"), ["peer:81"]);
+
+    let refuse = |_| ready(io::Result::<()>::Err(ErrorKind::ConnectionRefused.into()));
+    fixture.resolver.connect("peer:81", refuse).await.unwrap_err();
+    fixture.look_up(denial()).await;
+    assert!(!is_known());
+    fixture.look_up(Ok(vec![address(1)])).await;
+    assert!(is_known() && fixture.resolver.servers_of_deleted_name("peer:0").is_empty());
 }
 
 #[tokio::test]
