@@ -75,6 +75,7 @@ impl Election<'_> {
         self.review_replicas();
         let Some(master) = self.group.master else { return self.elect_if_masterless() };
         let preferred = self.track_preferred_replica(master);
+        let rescuer = self.track_stranded_master(master);
         let has_fit_successor = self.has_fitter_successor(master);
         // A lease is granted only to the incarnation that was elected, and a Java Controller does not record
         // incarnations. A native master that a Java Controller elected therefore gets no lease. It must hand over, so
@@ -86,6 +87,7 @@ impl Election<'_> {
             || has_fit_successor
             || lacks_lease
             || needs_new_epoch
+            || rescuer.is_some()
             || preferred.is_some();
         let (elect_at, reason) = match self.stopped_writing_reason(master) {
             Some(reason) => (self.request_fresh_heartbeats(master), reason),
@@ -102,12 +104,17 @@ impl Election<'_> {
         // replica that has just started has not pinged it yet.
         let is_master_fit = self.in_sync_candidates().any(|(id, heartbeat)| id == master.id && !heartbeat.is_unfit());
         let same_master = (needs_new_epoch && has_resigned && is_master_fit).then_some(master.id);
-        let successor = preferred
+        let successor = rescuer
+            .or(preferred)
             .or(same_master)
             .or_else(|| self.best_in_sync_candidate(has_resigned))
             .or_else(|| self.best_unclean_candidate());
         if let Some(successor) = successor {
-            let reason = if preferred.is_some() { "the replica has a better priority" } else { reason };
+            let reason = match (rescuer, preferred) {
+                (Some(_), _) => "the master reached none of its slaves",
+                (None, Some(_)) => "the replica has a better priority",
+                (None, None) => reason,
+            };
             return self.elect_after_witnesses(successor, reason);
         }
         self.group.record_confirmed(self.liveness.confirmed_by_master(self.group));

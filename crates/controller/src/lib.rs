@@ -18,6 +18,7 @@
 //!
 //! Before each election decision, `admission` checks which process acts as each replica and whether its store was
 //! restored, and `outdated_state` checks whether the Controllers themselves were. `candidates` then picks the master.
+//! `contacts` moves the leadership to the Controller that the most replicas reach.
 //!
 //! Invariants:
 //! - A change becomes visible only after a majority has it on disk.
@@ -35,6 +36,7 @@
 
 mod admission;
 mod candidates;
+mod contacts;
 mod election;
 mod error;
 mod founding;
@@ -55,6 +57,7 @@ mod service;
 mod snapshot;
 mod status;
 mod storage;
+mod stranded;
 
 pub use error::OpenError;
 pub use machine::{Input, Machine, Output, ProbeId};

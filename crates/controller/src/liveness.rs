@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::incarnation::{ConfirmedEnd, IncarnationReport, KnownAssignment};
-use mqcontainer_protocol::headers::lease::ReplicaReport;
+use mqcontainer_protocol::headers::lease::{NeedsSlaveFlag, ReplicaReport};
 use mqcontainer_protocol::headers::namesrv::BrokerHeartbeatRequest;
 use mqcontainer_protocol::headers::placement::{LackFlag, MaintenanceFields};
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
@@ -58,6 +58,8 @@ pub(super) struct Heartbeat {
     pub(super) is_in_maintenance: bool,
     /// Whether the replica lacks something that another one has. It may still have the newest messages.
     pub(super) lacks_data: bool,
+    /// See `NeedsSlaveFlag`.
+    pub(super) needs_slave: bool,
     /// Extra state that mqcontainer replicas report. `None` for a Java broker.
     pub(super) report: Option<ReplicaReport>,
     /// `None` for a Java broker and for mqcontainer 0.1.0, like the two fields that follow.
@@ -168,6 +170,8 @@ pub(super) struct MasterState {
     /// The id of the in-sync replica that should replace the master because it has a better election priority, and the
     /// time since which that has been the case.
     pub(super) preferred_replica: Option<(i64, Moment)>,
+    /// Since when the master and its slaves have been unable to reach each other (`stranded.rs`).
+    pub(super) stranded_since: Option<Moment>,
     /// When the slaves were asked for fresh heartbeats after their master's process had ended, so that the election
     /// compares their current log ends.
     pub(super) heartbeats_requested_at: Option<Moment>,
@@ -237,6 +241,7 @@ impl Liveness {
             },
             priority: header.election_priority.unwrap_or(i32::MAX),
             lacks_data: LackFlag::decode(&command.ext).is_ok_and(|flag| flag.lacks_data),
+            needs_slave: NeedsSlaveFlag::decode(&command.ext).is_ok_and(|flag| flag.needs_slave),
             is_in_maintenance: MaintenanceFields::decode(&command.ext).is_ok_and(|fields| fields.is_on),
             report: ReplicaReport::decode(&command.ext).ok(),
             incarnation_report: IncarnationReport::decode(&command.ext).ok(),

@@ -13,6 +13,7 @@
 //! lease starts at the time of the last Raft heartbeat that a majority acknowledged. Any two majorities overlap, so at
 //! least one voter received that heartbeat. No earlier lease therefore started after the latest reported contact.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use mqcontainer_protocol::ha::Epoch;
@@ -24,6 +25,7 @@ use mqcontainer_quorum::{Effect, LogExtent, Member, ReplicatedLog};
 use mqcontainer_raft::{Event, HardState, Options, Placement, Raft, SuspectedLogLoss};
 use mqcontainer_replication::epochs::{EpochSeed, Epochs};
 
+use super::contacts::Contacts;
 use super::error::{Error, OpenError};
 use super::groups::Groups;
 use super::peer::{Payload, PeerMessage};
@@ -67,6 +69,7 @@ pub(super) struct Log {
     pub(super) file_bytes: usize,
     /// Why this Controller does not stand in the first election.
     pub(super) founding_obstacle: Option<Obstacle>,
+    pub(super) contacts: Contacts,
     replicated_log: ReplicatedLog,
     /// Actions that `replicated_log` has requested and that `apply_effects` has not carried out yet.
     effects: Vec<Effect>,
@@ -127,6 +130,7 @@ impl Log {
             disk_error: None,
             file_bytes: file.map_or(0, <[u8]>::len),
             founding_obstacle: None,
+            contacts: Contacts::default(),
             replicated_log,
             effects: Vec::new(),
             now,
@@ -200,8 +204,15 @@ impl Log {
     pub(super) fn tick(&mut self) {
         self.replicated_log.tick(self.extent(), &mut self.effects);
         self.apply_effects();
-        if let Some(to) = self.successor_for_maintenance() {
-            tracing::info!(%to, "this Controller is in maintenance and hands over its leadership");
+        self.contacts.expire(self.now);
+        if let Some(to) = self.successor() {
+            if self.is_in_maintenance() {
+                tracing::info!(%to, "this Controller is in maintenance and hands over its leadership");
+            } else {
+                let (here, there) = (self.contacts.count(), self.contacts.count_of(to));
+                tracing::warn!(%to, here, there, "more replicas reach another Controller, so this one hands over its leadership; check the network");
+                self.contacts.on_handover(self.now);
+            }
             self.handle_event(Event::TransferLeadership { to });
         }
     }
@@ -223,16 +234,18 @@ impl Log {
         self.founding_obstacle = obstacle;
     }
 
-    /// Returns the follower to which a leader in maintenance hands over. It must have saved the newest entry, because no
-    /// lease is renewed while a transfer waits.
-    fn successor_for_maintenance(&self) -> Option<MemberId> {
+    /// Returns the follower to which a leader hands over, because it is in maintenance or fewer replicas reach it. The
+    /// follower must have saved the newest entry, because no lease is renewed while a transfer waits.
+    fn successor(&self) -> Option<MemberId> {
         let member = self.member();
-        if !member.is_leader() || !self.is_in_maintenance() {
+        if !member.is_leader() || !self.is_in_maintenance() && !self.contacts.has_better_leader(self.now) {
             return None;
         }
         let is_current =
             |id: &MemberId| self.followers.get(id).is_some_and(|it| it.saved == self.newest_entry.position);
-        member.ready_successors(self.end()).into_iter().find(is_current)
+        let is_wanted = |id: &MemberId| self.is_in_maintenance() || self.contacts.is_better_leader(self.now, *id);
+        let ready = member.ready_successors(self.end()).into_iter().filter(is_wanted).filter(is_current);
+        ready.min_by_key(|id| Reverse(self.contacts.count_of(*id)))
     }
 
     /// Appends the current state of the groups as a new entry.
@@ -250,7 +263,8 @@ impl Log {
     }
 
     pub(super) fn on_peer_message(&mut self, message: PeerMessage) -> Result<(), Error> {
-        let PeerMessage { from, saved_log_end, millis_since_leader_contact, process, marks, payload } = message;
+        let PeerMessage { from, saved_log_end, millis_since_leader_contact, process, marks, contacts, payload } =
+            message;
         let is_vote_request = matches!(payload, Payload::Raft(Message::PreVote { .. } | Message::Vote { .. }));
         if !is_vote_request {
             // A request for votes does not prove that its sender is at the member's address.
@@ -262,6 +276,7 @@ impl Log {
                  controllerDLegerPeers: stop it, or correct its controllerDLegerSelfId and empty its directory"
             )));
         }
+        self.contacts.on_report(self.now, from, contacts);
         self.handle_event(Event::Gossip { from, gossip: Gossip { marks, ..Gossip::default() } });
         self.peers_last_leader_contact =
             self.peers_last_leader_contact.max(self.now.plus(-millis_since_leader_contact));
@@ -425,10 +440,18 @@ impl Log {
     fn send(&mut self, to: MemberId, payload: Payload) {
         let (from, millis_since_leader_contact) = (self.member().me(), self.now.since(self.last_leader_contact));
         let marks = self.member().gossip().marks;
-        let saved_log_end = self.saved.1;
+        let (saved_log_end, contacts) = (self.saved.1, self.contacts.count());
         self.outbox.push((
             to,
-            PeerMessage { from, saved_log_end, millis_since_leader_contact, process: self.process, marks, payload },
+            PeerMessage {
+                from,
+                saved_log_end,
+                millis_since_leader_contact,
+                process: self.process,
+                marks,
+                contacts,
+                payload,
+            },
         ));
     }
 

@@ -297,6 +297,7 @@ impl<R> Machine<R> {
                 Err(error) => outputs.push(Output::Respond { reply, command: error.to_response() }),
             },
             Input::Closed { connection } => {
+                self.log.contacts.on_closed(connection);
                 self.dirty_groups.extend(
                     self.liveness.change_connection_state(ConnectionState::Open(connection), ConnectionState::Closed),
                 );
@@ -321,6 +322,9 @@ impl<R> Machine<R> {
 
     /// Handles a request that any Controller can serve. Returns `None` if the request needs the leader.
     fn handle_in_any_role(&mut self, connection: u64, command: &Command) -> Result<Option<Command>, Error> {
+        if matches!(command.code, request::BROKER_HEARTBEAT | request::CONTROLLER_GET_METADATA_INFO) {
+            self.log.contacts.on_request(self.now, connection, command);
+        }
         let admission = generations::admit(&self.log.groups, broker_name(command), command)?;
         let mut response = Command::default();
         match command.code {

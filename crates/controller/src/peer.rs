@@ -14,6 +14,7 @@ use super::error::Error;
 /// Header fields besides those of `PeerHeader`. Release 0.1.0 neither sends nor reads them.
 const PROCESS_FIELD: &str = "process";
 const MARKS_FIELD: &str = "marks";
+const CONTACTS_FIELD: &str = "contacts";
 
 #[derive(Debug)]
 pub(super) enum Payload {
@@ -35,6 +36,8 @@ pub(super) struct PeerMessage {
     pub(super) process: u64,
     /// How far the sender knows the disk of each Controller to have advanced.
     pub(super) marks: HighWaterMarks,
+    /// The number of replicas with which the sender is in contact, or 0 if it sent none.
+    pub(super) contacts: usize,
     pub(super) payload: Payload,
 }
 
@@ -56,6 +59,7 @@ impl PeerMessage {
         PeerHeader { group, from, to, kind, term, index, leaderless_millis: self.millis_since_leader_contact }
             .encode(&mut command.ext);
         command.ext.set(PROCESS_FIELD, self.process);
+        command.ext.set(CONTACTS_FIELD, self.contacts as u64);
         command.ext.set(MARKS_FIELD, format_marks(&self.marks));
         command
     }
@@ -86,6 +90,7 @@ impl PeerMessage {
             process: command.ext.get(PROCESS_FIELD).and_then(|text| text.parse().ok()).unwrap_or(0),
             marks: parse_marks(command.ext.get(MARKS_FIELD).unwrap_or_default())
                 .map_err(|_| Error::Invalid(format!("the header field {MARKS_FIELD} is invalid")))?,
+            contacts: command.ext.get(CONTACTS_FIELD).and_then(|text| text.parse().ok()).unwrap_or(0),
             payload,
         })
     }

@@ -40,14 +40,14 @@ const SITUATIONS: [&str; 6] = [
 ];
 
 /// A message that got SEND_OK.
-struct Acknowledged {
+pub(super) struct Acknowledged {
     at: i64,
     queue: QueueId,
     offset: QueueOffset,
     body: Bytes,
 }
 
-type Ledger = Rc<RefCell<Vec<Acknowledged>>>;
+pub(super) type Ledger = Rc<RefCell<Vec<Acknowledged>>>;
 
 /// Runs the selected seeds. `new_cluster` returns a cluster that has not started, and `topology` the keys of a member.
 pub fn run_seeds<M: Mode>(new_cluster: impl Fn(u64) -> Cluster<M>, topology: impl Fn(&Cluster<M>, usize) -> String)
@@ -115,7 +115,7 @@ fn produce<M: Mode>(cluster: &mut Cluster<M>, ledger: Ledger) {
     cluster.schedule(pause, move |cluster| produce(cluster, ledger));
 }
 
-fn send<M: Mode>(cluster: &mut Cluster<M>, master: usize, ledger: Ledger) {
+pub(super) fn send<M: Mode>(cluster: &mut Cluster<M>, master: usize, ledger: Ledger) {
     let max_padding = if cluster.load_rng.percent(10) { 2_000 } else { 200 };
     let body = Bytes::from(format!("{}:{}", cluster.next_id(), "x".repeat(cluster.load_rng.index(max_padding))));
     let mut command = Command { code: request::SEND_MESSAGE_V2, body: body.clone().into(), ..Command::default() };
@@ -187,7 +187,7 @@ fn fill_disk<M: Mode>(cluster: &mut Cluster<M>, member: usize) {
     });
 }
 
-fn check_converged<M: Mode>(cluster: &Cluster<M>) -> Result<(), String> {
+pub(super) fn check_converged<M: Mode>(cluster: &Cluster<M>) -> Result<(), String> {
     let ends = |member| cluster.view(member).map(|view| (view.log_range().1, view.dispatched()));
     let end = ends(0).map(|(end, _)| (end, end));
     match end.is_some() && (0..cluster.members.len()).all(|member| ends(member) == end) {
@@ -196,7 +196,7 @@ fn check_converged<M: Mode>(cluster: &Cluster<M>) -> Result<(), String> {
     }
 }
 
-fn check_served(view: &View, message: &Acknowledged) -> Result<(), String> {
+pub(super) fn check_served(view: &View, message: &Acknowledged) -> Result<(), String> {
     let Acknowledged { at, queue, offset, body } = message;
     let request =
         ReadRequest { topic: TOPIC, queue: *queue, from: *offset, max_messages: 1, max_bytes: 1 << 20, filter: None };

@@ -18,6 +18,7 @@ mod load;
 mod master_slave;
 mod moves;
 mod older_tables;
+mod one_way_cuts;
 mod pops;
 mod timers;
 mod turn_effects;

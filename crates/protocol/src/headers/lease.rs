@@ -83,3 +83,30 @@ header! {
         releases: bool => "releases" or false,
     }
 }
+
+header! {
+    /// What a request tells a Controller about its link to a replica. Every heartbeat has the address. So has the query
+    /// for the leader of a replica that is not registered, if its last request got no response.
+    ContactFields<'a> = "ContactFields" {
+        /// The replica's address for clients.
+        broker_address: &'a str => "brokerAddr",
+        /// The replica's heartbeat timeout.
+        timeout_millis: Option<i64> => "heartbeatTimeoutMills",
+    }
+}
+
+header! {
+    /// Added to a heartbeat for one Controller.
+    UnansweredFlag = "UnansweredFlag" {
+        /// Whether that Controller's response to the previous heartbeat did not arrive.
+        is_unanswered: bool => "unanswered" or false,
+    }
+}
+
+header! {
+    /// Added to a heartbeat.
+    NeedsSlaveFlag = "NeedsSlaveFlag" {
+        /// Whether the replica, as master, acknowledges only what the whole SyncStateSet has, and nothing without a slave.
+        needs_slave: bool => "needsSlave" or false,
+    }
+}

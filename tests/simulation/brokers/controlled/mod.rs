@@ -15,6 +15,7 @@ mod faults;
 mod lite;
 mod moves;
 mod older_tables;
+mod one_way_cuts;
 mod oracle;
 mod pop_admin;
 mod pops;

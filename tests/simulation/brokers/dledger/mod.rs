@@ -30,6 +30,7 @@ mod member;
 mod metadata;
 mod moves;
 mod older_tables;
+mod one_way_cuts;
 mod operators;
 mod oracle;
 mod pop_admin;

@@ -25,6 +25,7 @@ mod faults;
 mod foreign_store;
 mod group;
 mod older_tables;
+mod one_way_cuts;
 mod oracle;
 mod retention;
 mod seeds;

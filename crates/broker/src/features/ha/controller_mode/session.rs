@@ -26,7 +26,9 @@ use mqcontainer_protocol::headers::controller::{
 use mqcontainer_protocol::headers::incarnation::{
     ConfirmedEnd, DuplicateId, IncarnationReport, IncarnationResponse, KnownAssignment,
 };
-use mqcontainer_protocol::headers::lease::{FencingFlag, LeaseResponse, ReplicaReport};
+use mqcontainer_protocol::headers::lease::{
+    ContactFields, FencingFlag, LeaseResponse, NeedsSlaveFlag, ReplicaReport, UnansweredFlag,
+};
 use mqcontainer_protocol::headers::namesrv::BrokerHeartbeatRequest;
 use mqcontainer_protocol::headers::placement::{LackFlag, MaintenanceFields, SteadyFlag};
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity, Moment, Now, PhysicalOffset, millis};
@@ -98,6 +100,8 @@ pub(super) struct Heartbeat {
     pub has_resigned: bool,
     /// Whether the Controller's last assignment names no master.
     pub lacks_master: bool,
+    /// See `NeedsSlaveFlag`.
+    pub needs_slave: bool,
 }
 
 /// The next step of registering with the Controller. A temp identity is an id that is not granted yet, together with a
@@ -134,6 +138,10 @@ pub(super) struct ControllerSession {
     /// master gets no lease and cannot write. Without the skipping, its steady stream of heartbeats would make the
     /// Controller consider it alive and never elect another master.
     heartbeat_pending: Vec<bool>,
+    /// For each Controller, whether the last completed heartbeat got no response.
+    heartbeat_unanswered: Vec<bool>,
+    /// The same for the last other request, to any Controller.
+    is_request_unanswered: bool,
     recipients: HeartbeatRecipients,
     /// The index of the Controller leader in `controllers`, if it is known.
     leader: Option<usize>,
@@ -199,6 +207,8 @@ impl ControllerSession {
             // The extra element of these two lists is for a leader that is not in `controllerAddr`.
             last_response_at: vec![now; mode.controllers.len() + 1],
             heartbeat_pending: vec![false; mode.controllers.len() + 1],
+            heartbeat_unanswered: vec![false; mode.controllers.len() + 1],
+            is_request_unanswered: false,
             recipients: HeartbeatRecipients::new(interval, timeout),
             leader: None,
             last_queried: 0,
@@ -341,6 +351,9 @@ impl ControllerSession {
         if self.lacks_data {
             LackFlag { lacks_data: true }.encode(&mut command.ext);
         }
+        if heartbeat.needs_slave {
+            NeedsSlaveFlag { needs_slave: true }.encode(&mut command.ext);
+        }
         heartbeat.known_assignment.inspect(|known| known.encode(&mut command.ext));
         heartbeat.confirmed_end.inspect(|confirmed| confirmed.encode(&mut command.ext));
         let only_recipient = self.recipients.choose(now, &command.ext);
@@ -357,11 +370,11 @@ impl ControllerSession {
             if is_silent {
                 self.last_response_at[index] = now;
             }
-            effects.push(Effect::Call(
-                address.to_string(),
-                command.clone(),
-                ReplicaCall::Heartbeat(index, now, is_silent),
-            ));
+            let mut command = command.clone();
+            if self.heartbeat_unanswered[index] {
+                UnansweredFlag { is_unanswered: true }.encode(&mut command.ext);
+            }
+            effects.push(Effect::Call(address.to_string(), command, ReplicaCall::Heartbeat(index, now, is_silent)));
         }
         self.election_candidate = match self.is_java_controller {
             // With the id -1, the Java Controller treats the election as one that it triggered itself. The epoch then
@@ -404,6 +417,12 @@ impl ControllerSession {
         let (cluster_name, broker_name, ext) =
             (&*self.broker_identity.cluster, &*self.broker_identity.name, &mut command.ext);
         match (code, &self.registration, self.id) {
+            // Without heartbeats, nothing else tells the other Controllers that the leader misses this replica.
+            (code::CONTROLLER_GET_METADATA_INFO, step, _)
+                if self.is_request_unanswered && *step != RegistrationStep::Done =>
+            {
+                ContactFields { broker_address: &self.own_address, timeout_millis: None }.encode(ext);
+            }
             (code::CONTROLLER_GET_NEXT_BROKER_ID, ..) => GroupName { cluster_name, broker_name }.encode(ext),
             (
                 code::CONTROLLER_APPLY_BROKER_ID,
@@ -460,6 +479,7 @@ impl ControllerSession {
             self.recipients.broadcast_next();
         }
         self.heartbeat_pending[controller_index] = false;
+        self.heartbeat_unanswered[controller_index] = response.is_none();
         self.track_generation_refusal(controller_index, response.as_ref());
         if response.as_ref().is_some_and(is_unknown_replica) && self.registration == RegistrationStep::Done {
             return self.reapply_for_id(now);
@@ -535,6 +555,7 @@ impl ControllerSession {
         effects: &mut Vec<Effect>,
     ) -> Option<SessionUpdate> {
         self.next_request_at = Some(now.steady);
+        self.is_request_unanswered = response.is_err();
         // Controllers name their leader to a replica of the first generation even if they refuse it.
         let names_leader = request.code == code::CONTROLLER_GET_METADATA_INFO
             && response.as_ref().is_ok_and(|it| it.code == response::SUCCESS);

@@ -276,6 +276,7 @@ impl Replica {
             confirm_offset: self.confirm_offset.min(written),
             has_resigned: self.is_assigned_master() && !is_master,
             lacks_master: self.assignment.is_some() && self.assigned_master().is_none(),
+            needs_slave: self.mode.all_ack && self.min_in_sync > 1,
         }
     }
 

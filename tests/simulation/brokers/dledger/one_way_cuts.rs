@@ -1,0 +1,21 @@
+//! Runs three members through `brokers/one_way_cuts.rs`.
+
+use super::adjusted_world;
+use super::member::peers;
+use super::scenario::Scenario;
+use crate::brokers::one_way_cuts::{Run, run_all};
+
+#[test]
+fn a_dledger_group_works_around_every_one_way_cut() {
+    let start = || {
+        let mut world = adjusted_world(0, None, |scenario| *scenario = Scenario::calm());
+        world.mode.metadata.is_disabled = true;
+        let peers = peers(0..world.members.len());
+        Run::start(world, |member| {
+            format!(
+                "brokerName = 'g'\nenableDLegerCommitLog = true\ndLegerSelfId = 'n{member}'\ndLegerPeers = '{peers}'"
+            )
+        })
+    };
+    run_all(start, |run, _| run.await_send("during the cut"));
+}

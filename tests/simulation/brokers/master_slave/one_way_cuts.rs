@@ -1,0 +1,26 @@
+//! Runs a master and two slaves through `brokers/one_way_cuts.rs`.
+
+use super::*;
+use crate::brokers::one_way_cuts::{Run, run_all};
+
+#[test]
+fn a_master_works_around_every_one_way_cut_that_leaves_it_a_slave() {
+    let start = || {
+        let mut world = World::from_seed(0, None, |scenario| {
+            // The invariants take these as what they may expect.
+            (scenario.is_sync_flush, scenario.in_sync_replicas) = (vec![true; 3], 2);
+            (scenario.shares_host, scenario.uses_pre_online) = (false, false);
+        });
+        world.conditions = Conditions::CALM;
+        (world.mode.corruption.is_enabled, world.mode.disk_replacement.is_enabled) = (false, false);
+        Run::start(world, |member| {
+            let role = if member == LEADER { "SYNC_MASTER" } else { "SLAVE" };
+            format!("brokerName = 'a'\nbrokerId = {member}\ntotalReplicas = 3\nbrokerRole = '{role}'")
+        })
+    };
+    run_all(start, |run, cut| {
+        if cut.process != LEADER || cut.others.len() == 1 {
+            run.await_send("during the cut");
+        }
+    });
+}
