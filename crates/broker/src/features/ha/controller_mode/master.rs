@@ -19,9 +19,10 @@ use mqcontainer_protocol::json;
 use mqcontainer_protocol::raft::Term;
 
 use super::confirm_announcer::ConfirmAnnouncer;
+use super::exchange::Assignment;
 use super::lease::MasterLease;
 use super::replica::BrokerState;
-use super::session::{Assignment, ControllerSession};
+use super::session::ControllerSession;
 use super::sync_state_set::{ProposalOutcome, SyncStateTracker};
 use super::{Effect, ReplicaCall, request};
 

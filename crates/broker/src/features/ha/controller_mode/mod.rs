@@ -31,6 +31,7 @@
 //! This module knows nothing about sockets or how the Controllers reach consensus.
 
 mod confirm_announcer;
+mod exchange;
 pub(crate) mod identity_files;
 mod lease;
 mod master;

@@ -24,11 +24,12 @@ use mqcontainer_protocol::headers::lease::{ReplicaExchangeFields, ReplicaReport}
 use mqcontainer_protocol::ids::{Moment, Now, PhysicalOffset, millis};
 use mqcontainer_protocol::raft::{LogEnd, Term};
 
+use super::exchange::{Assignment, Heartbeat, SessionUpdate};
 use super::identity_files::{History, ReplicaFile, SavedState};
 use super::lease::PROMISE_MILLIS;
 use super::master::{Master, Phase};
 use super::reachability::Reachability;
-use super::session::{Assignment, ControllerSession, Heartbeat, SessionUpdate};
+use super::session::ControllerSession;
 use super::sync_state_set::{LogEnds, SlaveLink, SyncStateTracker};
 use super::{Effect, ReplicaCall, request};
 
