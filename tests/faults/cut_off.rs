@@ -14,6 +14,7 @@ use crate::support::cluster::{Cluster, Host, Mode};
 use crate::support::namespaces::run_isolated;
 use crate::support::network::{self, LinkCondition, Network};
 use crate::support::raw_connection::RawConnection;
+use crate::support::shell::Exited;
 use crate::support::{DEADLINE, TestResult, free_port, get, grpc, send_command, until};
 
 const FOR_KUBERNETES: &str = "/servingz?replicas=ready";
@@ -120,8 +121,8 @@ async fn deafen_host() -> TestResult<()> {
     let is_refused =
         || std::net::TcpStream::connect(&namesrv).is_err_and(|it| it.kind() == ErrorKind::ConnectionRefused);
     until("clients find the port closed", async || is_refused()).await;
-    let listing = cluster.host("c").run(&format!("mqadmin getNamesrvConfig -n {namesrv}"));
-    assert!(listing.stdout.contains("listenPort"), "{listing:?}");
+    let brokers = Exited::run(cluster.host("c").local_command().args(["broker", "list"]), b"");
+    assert!(brokers.stdout.contains(&cluster.host("c").broker("a")), "{brokers:?}");
     assert!(is_refused());
 
     network.heal();

@@ -62,17 +62,22 @@ impl Host {
         self.process = Some(Process::start(&mut self.start_command()).unwrap());
     }
 
-    fn start_command(&self) -> Command {
-        assert!(!self.is_running(), "the host {} is already running", self.name);
-        require_real_time("a host in another process");
-        let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
+    /// Returns a command that runs this host's program with its file, in its network namespace.
+    pub fn local_command(&self) -> Command {
         let mut program = isolated(&self.program);
         if let Some(pid) = self.namespace_pid {
             // `nsenter` execs the program, so signals reach the container itself.
             program = isolated("nsenter");
             program.arg(format!("--net=/proc/{pid}/ns/net")).arg(&self.program);
         }
-        let mut command = command(program, &self.file);
+        command(program, &self.file)
+    }
+
+    fn start_command(&self) -> Command {
+        assert!(!self.is_running(), "the host {} is already running", self.name);
+        require_real_time("a host in another process");
+        let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
+        let mut command = self.local_command();
         command.env("MQCONTAINER_HOST", &self.name).stderr(log);
         command.envs(std::env::var_os("FAULTS_LOG").map(|filter| ("RUST_LOG", filter)));
         command
