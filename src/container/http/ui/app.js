@@ -4,8 +4,9 @@ import { get, RequestError, UnavailableError } from './api.js';
 import { div, html, patch, span } from './dom.js';
 import * as format from './format.js';
 import { submit } from './messages.js';
-import { forgetReads } from './reads.js';
+import { forgetReads, setClusterState } from './reads.js';
 import { CONTAINER, link } from './route.js';
+import { fitTables } from './table.js';
 import { VIEWS } from './views.js';
 
 /** @import { ClusterOverview, Health, Problem, Summary } from './api.js' */
@@ -13,6 +14,10 @@ import { VIEWS } from './views.js';
 /** @import { Context, Totals } from './views.js' */
 
 const POLL_INTERVAL_MS = 2000;
+
+/** How long an update may take before the page stops presenting its content as current. */
+const PATIENCE_MS = 3000;
+
 const TYPING_DELAY_MS = 150;
 const HISTORY_MS = 600_000;
 const SAMPLE_GAP_MAX_MS = 30_000;
@@ -27,7 +32,10 @@ const UNKNOWN_TOTALS = { in_per_second: null, out_per_second: null, lag_messages
 
 /** @type {Record<'cluster' | 'container', Context['samples']>} */
 const samples = { cluster: [], container: [] };
-let lastSuccess = /** @type {?Date} */ (null);
+
+/** The address to which the content of the view belongs, and the time at which it was fetched. */
+let shown = /** @type {?{route: Route, at: Date}} */ (null);
+
 let timer = 0;
 
 /** Counts the updates, so that a slow one does not overwrite the result of a later one. */
@@ -38,6 +46,23 @@ function show(id, ...children) {
   const element = document.getElementById(id);
   if (element) patch(element, children);
 }
+
+/** @type {(route: Route) => string} */
+const addressOf = ({ view, parameters }) => link(view, parameters);
+
+/**
+ * @param {?Route} route The address to which the content belongs, or null for a placeholder.
+ * @param {Element[]} content
+ */
+function showView(route, ...content) {
+  fitTables(() => show('view', ...content));
+  shown = route && { route, at: new Date() };
+  // Tells automated browsers about the address.
+  document.body.dataset.shown = route ? addressOf(route) : '';
+}
+
+/** @type {(text: string) => Element} */
+const placeholder = (text) => html('p', { class: 'card empty' }, text);
 
 /** @returns {Route} */
 function currentRoute() {
@@ -95,15 +120,13 @@ function bannerTone(health, cluster) {
 function showHealth(route, { container, cluster }, notChecked) {
   const overview = cluster ?? container;
   const { health, problem_count: problemCount, name_servers: nameServers } = overview;
-  const shown = route.view.endsWith('overview') ? Infinity : PROBLEMS_BRIEF;
-  const items = overview.problems.slice(0, shown).map(problemItem);
-  const unlisted = problemCount - items.length;
-  const overviewLink = shown < Infinity && link(cluster ? 'overview' : 'container/overview');
+  const limit = route.view.endsWith('overview') ? Infinity : PROBLEMS_BRIEF;
+  const omitted = notChecked.map((reason) => html('li', {}, span('state idle', 'Not checked'), span('', reason)));
+  const items = [...overview.problems.slice(0, limit).map(problemItem), ...omitted.slice(0, limit)];
+  const unlisted = problemCount + notChecked.length - items.length;
+  const overviewLink = limit < Infinity && link(cluster ? 'overview' : 'container/overview');
   const more = html('a', { class: 'more', href: overviewLink }, `and ${format.count(unlisted)} more`);
   if (unlisted > 0) items.push(html('li', {}, more));
-  for (const reason of notChecked.slice(0, shown)) {
-    items.push(html('li', {}, span('state idle', 'Not checked'), span('', reason)));
-  }
   const reachable = nameServers.filter((server) => server.reachable).length;
   const scope = cluster ? '' : ' in this container';
   const isUncertain = problemCount === 0 && notChecked.length > 0;
@@ -114,6 +137,7 @@ function showHealth(route, { container, cluster }, notChecked) {
     `${overview.brokers_serving} of ${format.plural(overview.brokers, cluster ? 'replica' : 'broker')} serving${scope}`,
     nameServers.length > 0 && `${reachable} of ${format.plural(nameServers.length, 'NameServer')} reachable`,
     container.controller,
+    format.notableAge('checked', overview.age_ms),
   ];
   const headline = cluster?.clients.summary ?? verdict;
   const tone = bannerTone(isUncertain ? 'idle' : health, cluster);
@@ -125,13 +149,29 @@ function showHealth(route, { container, cluster }, notChecked) {
   document.title = `${problemCount > 0 ? `(${problemCount}) ` : ''}mqcontainer · ${location.host}`;
 }
 
-/** @param {unknown} error */
-function showFailure(error) {
+/**
+ * Greys out the content while an update takes long. That of another view is removed.
+ *
+ * @param {Route} route
+ */
+function showWaiting(route) {
+  if (shown && shown.route.view !== route.view) showView(null, placeholder('Loading…'));
+  document.body.classList.add('stale');
+}
+
+/**
+ * @param {Route} route
+ * @param {unknown} error
+ */
+function showFailure(route, error) {
+  if (!shown || addressOf(shown.route) !== addressOf(route)) showView(null, placeholder('No data.'));
   const reason = error instanceof Error ? error.message : String(error);
-  const age = lastSuccess ? ` The data below is from ${lastSuccess.toLocaleTimeString()}.` : '';
+  const age = shown ? ` The data below is from ${format.time(shown.at.getTime())}.` : '';
   show('health', healthPanel('error', 'The container does not respond', `${reason}. The page keeps trying.${age}`));
   show('connection', span('state error', location.host));
+  show('footer');
   document.title = `(offline) mqcontainer · ${location.host}`;
+  document.body.classList.add('stale', 'offline');
 }
 
 /** @param {Route} route */
@@ -155,8 +195,8 @@ function showTabs(route) {
  * @returns {Totals}
  */
 function knownTotals(overview) {
-  const isAnyServing = overview.brokers_serving > 0 || overview.brokers === 0;
-  const { rates_complete: hasRates = isAnyServing, lag_complete: hasLag = isAnyServing } = overview;
+  const areAllServing = overview.brokers_serving === overview.brokers;
+  const { rates_complete: hasRates = areAllServing, lag_complete: hasLag = areAllServing } = overview;
   return {
     in_per_second: hasRates ? overview.in_per_second : null,
     out_per_second: hasRates ? overview.out_per_second : null,
@@ -205,9 +245,9 @@ async function renderView(route, context) {
   try {
     return (await (substitute ?? VIEWS.get(route.view))?.render(route, context)) ?? [];
   } catch (error) {
-    if (error instanceof UnavailableError) return [html('p', { class: 'card empty' }, `No data: ${error.message}.`)];
+    if (error instanceof UnavailableError) return [placeholder(`No data: ${error.message}.`)];
     if (!(error instanceof RequestError)) throw error;
-    return [html('p', { class: 'card empty' }, `This address is not valid: ${error.message}.`)];
+    return [placeholder(`This address is not valid: ${error.message}.`)];
   }
 }
 
@@ -217,6 +257,7 @@ async function update() {
   const [thisUpdate, route] = [++updateCount, currentRoute()];
   const isLatest = () => thisUpdate === updateCount;
   showTabs(route);
+  const patience = setTimeout(() => isLatest() && showWaiting(route), PATIENCE_MS);
   try {
     const [container, { cluster, notChecked }] = await Promise.all([get('overview'), fetchCluster(route)]);
     if (!isLatest()) return;
@@ -224,19 +265,19 @@ async function update() {
     const recorded = recordSample(cluster ? 'cluster' : 'container', knownTotals(cluster ?? container));
     const context = { container, cluster, samples: recorded };
     showHealth(route, context, notChecked);
+    const { brokers_serving, problem_count } = cluster ?? container;
+    setClusterState([brokers_serving, problem_count, cluster?.lag_complete].join());
     const content = await renderView(route, context);
     if (!isLatest()) return;
-    show('view', ...content);
-    // Tells automated browsers to which address the content belongs.
-    document.body.dataset.shown = link(route.view, route.parameters);
-    lastSuccess = new Date();
-    document.body.classList.remove('stale');
+    showView(route, ...content);
+    document.body.classList.remove('stale', 'offline');
   } catch (error) {
     if (!isLatest()) return;
     recordSample('cluster', UNKNOWN_TOTALS);
     recordSample('container', UNKNOWN_TOTALS);
-    showFailure(error);
-    document.body.classList.add('stale');
+    showFailure(route, error);
+  } finally {
+    clearTimeout(patience);
   }
   if (!document.hidden) timer = setTimeout(update, POLL_INTERVAL_MS);
 }
@@ -268,8 +309,12 @@ document.addEventListener('submit', (event) => {
   else location.hash = address;
 });
 document.addEventListener('visibilitychange', () => {
-  if (!document.hidden) update();
+  if (document.hidden) return;
+  // A hidden page is not updated.
+  if (shown && Date.now() - shown.at.getTime() > POLL_INTERVAL_MS + PATIENCE_MS) document.body.classList.add('stale');
+  update();
 });
+window.addEventListener('resize', () => fitTables());
 window.addEventListener('hashchange', async ({ oldURL, newURL }) => {
   forgetReads();
   await update();

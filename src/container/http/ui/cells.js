@@ -36,6 +36,20 @@ export const tile = (tone, title, value, unit, ...rest) =>
     ...rest,
   );
 
+/**
+ * Marks each tile and card in `element`, unless all brokers have contributed to their figures.
+ *
+ * @param {boolean} isComplete
+ * @param {Element} element
+ */
+export function markIfIncomplete(isComplete, element) {
+  if (isComplete) return element;
+  for (const place of element.querySelectorAll('.value, .card-head h2')) {
+    place.append(badge('accent warning incomplete', 'incomplete'));
+  }
+  return element;
+}
+
 /** @type {(view: 'broker' | 'topic' | 'group', name: string, className?: string) => Element} */
 export const nameLink = (view, name, className = 'name') =>
   html('a', { class: className, href: name !== OTHERS && link(view, { name }) }, name);

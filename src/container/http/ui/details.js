@@ -1,7 +1,7 @@
 // The views of one broker name, one topic and one consumer group.
 
 import { get, NotFoundError, UnavailableError } from './api.js';
-import { badge, gauge, nameLink, number, pendingWorkOfTopic, tile, unknown } from './cells.js';
+import { badge, gauge, markIfIncomplete, nameLink, number, pendingWorkOfTopic, tile, unknown } from './cells.js';
 import { div, html, span } from './dom.js';
 import * as format from './format.js';
 import * as lists from './lists.js';
@@ -152,6 +152,12 @@ const GROUP_QUEUES = {
 const heading = (parent, name, ...badges) =>
   div('heading', html('a', { href: link(parent.view) }, parent.title), html('h2', { class: 'name' }, name), ...badges);
 
+/** @param {TopicDetails | GroupDetails} details */
+function age({ queues }) {
+  const text = format.notableAge('collected', queues.age_ms);
+  return text && span('muted', text);
+}
+
 /** @type {(...children: Child[]) => Element} */
 const remark = (...children) => div('remark', ...children);
 
@@ -227,12 +233,15 @@ export async function topicView(route) {
   try {
     const details = await get('cluster/topic', { sort: 'name', ...route.parameters, limit: String(PAGE_SIZE) });
     const { message_type: type, system } = details.summary;
-    return [
-      heading(lists.TOPICS, name, type && badge('', type.toLowerCase()), system && badge('', 'system')),
+    const figures = [
       topicTiles(details),
       plainCard(SUBSCRIBERS, details.groups, details.group_count),
       plainCard(PLACEMENTS, details.brokers, details.summary.brokers),
       plainCard(RETENTION, details.brokers, details.summary.brokers),
+    ];
+    return [
+      heading(lists.TOPICS, name, type && badge('', type.toLowerCase()), system && badge('', 'system'), age(details)),
+      ...figures.map((element) => markIfIncomplete(details.queues.complete, element)),
       pagedCard(TOPIC_QUEUES, details.queues, route),
     ];
   } catch (error) {
@@ -274,17 +283,22 @@ export async function groupView(route) {
   try {
     const details = await get('cluster/group', { ...route.parameters, limit: String(PAGE_SIZE) });
     const { consumers, lag_messages: lag, broadcasting, out_per_second } = details.summary;
+    const { complete } = details.queues;
     const advice =
-      `No consumer is connected to receive ${format.plural(lag, 'waiting message')}. ` +
+      `No consumer is connected to receive ${complete ? '' : 'at least '}${format.plural(lag, 'waiting message')}. ` +
       (out_per_second === 0
         ? 'Start the application, or delete the group if it is no longer used.'
         : 'Some were delivered in the last minute, so a consumer has just stopped or sends no heartbeats.');
-    return [
-      heading(lists.GROUPS, name, !!broadcasting && badge('', 'broadcasting'), lists.limitBadge(details.summary)),
+    const badges = [!!broadcasting && badge('', 'broadcasting'), lists.limitBadge(details.summary)];
+    const figures = [
       groupTiles(details),
       ...limitNotices(details),
       consumers === 0 && lag > 0 ? notice(advice) : plainCard(MEMBERS, details.clients, consumers),
       plainCard(SUBSCRIPTIONS, details.topics, Math.max(details.topics.length, details.summary.topic_count)),
+    ];
+    return [
+      heading(lists.GROUPS, name, ...badges, age(details)),
+      ...figures.map((element) => markIfIncomplete(complete, element)),
       pagedCard(GROUP_QUEUES, details.queues, route),
     ];
   } catch (error) {

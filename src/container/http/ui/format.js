@@ -3,6 +3,7 @@
 const WHOLE = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
 const SHORT = new Intl.NumberFormat('en', { maximumSignificantDigits: 3, notation: 'compact' });
 const TIME = new Intl.DateTimeFormat('en', { dateStyle: 'medium', timeStyle: 'medium', hourCycle: 'h23' });
+const NOTABLE_AGE_MS = 10_000;
 
 /** @param {number} value */
 export function count(value) {
@@ -42,6 +43,16 @@ export function duration(millis) {
   if (seconds < 2 * 3600) return `${Math.floor(seconds / 60)} min`;
   if (seconds < 2 * 86_400) return `${Math.floor(seconds / 3600)} h`;
   return `${Math.floor(seconds / 86_400)} days`;
+}
+
+/**
+ * Says how old data is, unless it is recent enough to pass as current.
+ *
+ * @param {string} verb
+ * @param {number} millis
+ */
+export function notableAge(verb, millis) {
+  return millis > NOTABLE_AGE_MS && `${verb} ${duration(millis)} ago`;
 }
 
 /** @param {number} millis */

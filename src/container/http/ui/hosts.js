@@ -41,7 +41,7 @@ function replicaLink(replica, text) {
 
 /** @type {(host: Pick<Host, 'name' | 'address'>) => Element} */
 const hostLabel = ({ name, address }) =>
-  html('div', { class: 'host', title: address }, span('name', name ?? address), name && span('address', address));
+  div('host', span('name', name ?? address), name && span('address', address));
 
 /** @type {Column<Host>[]} */
 const HOST_COLUMNS = [

@@ -1,7 +1,7 @@
 // The views of a topic's messages and of one message, and their forms.
 
 import { bodyText, formatsOf, printable } from './body.js';
-import { badge, emptyNote, nameLink, number, unknown } from './cells.js';
+import { badge, emptyNote, markIfIncomplete, nameLink, number, unknown } from './cells.js';
 import { div, html, span } from './dom.js';
 import * as format from './format.js';
 import { forgetReads, read, signIn, signOut, viewerName } from './reads.js';
@@ -147,21 +147,27 @@ function searchForm({ topic = '', key = '', id = '', broker = '', before }) {
 }
 
 /** @param {Failure} failure */
-function failureCards({ error, sign_in }) {
+function failureCards({ error, sign_in, is_outage }) {
   const signInForm = form(
     'sign-in',
     'Sign in',
     field('Access key', { name: 'user', autocomplete: 'username', required: true }),
     field('Secret key', { name: 'secret', type: 'password', autocomplete: 'current-password', required: true }),
   );
-  return [notice('Not shown', error), ...(sign_in ? [signInForm] : [])];
+  return [notice(is_outage ? 'Incomplete' : 'Not shown', error), ...(sign_in ? [signInForm] : [])];
 }
 
-/** @type {(parent: Child, title: string) => Element} */
-function heading(parent, title) {
+/**
+ * @param {Child} parent
+ * @param {string} title
+ * @param {{read_at: number}} [result] The page's updates do not renew it, so the heading says how old it is.
+ */
+function heading(parent, title, result) {
   const name = viewerName();
   const signOutForm = !!name && form('sign-out', 'Sign out', span('name muted', name));
-  return div('heading', parent, html('h2', { class: 'name' }, title), signOutForm);
+  const time = !!result && span('muted', `as of ${format.time(result.read_at)}`);
+  const actions = div('actions', time, !!result && form('refresh', 'Refresh'), signOutForm);
+  return div('heading', parent, html('h2', { class: 'name' }, title), actions);
 }
 
 /**
@@ -178,7 +184,7 @@ export function submit(submitted) {
     return link('messages', { ...texts, before: before && String(Date.parse(before)) });
   }
   if (submitted.dataset.purpose === 'sign-in') signIn(user, secret);
-  else signOut();
+  if (submitted.dataset.purpose === 'sign-out') signOut();
   submitted.reset();
   return location.hash;
 }
@@ -188,13 +194,13 @@ export async function messagesView({ parameters }) {
   const { topic = '' } = parameters;
   const group = topic.startsWith(DLQ_PREFIX) && topic.slice(DLQ_PREFIX.length);
   const parent = group ? nameLink('group', group) : topic && nameLink('topic', topic);
-  const title = heading(parent, group ? 'Dead letters' : 'Messages');
+  const title = group ? 'Dead letters' : 'Messages';
   const access = await read('access');
-  if ('error' in access) return [title, ...failureCards(access)];
-  const top = [title, searchForm(parameters)];
+  if ('error' in access) return [heading(parent, title), ...failureCards(access)];
   const hint = `Enter a topic, or ${DLQ_PREFIX} and a group for its dead letters.`;
-  if (!topic) return [...top, div('card', emptyNote(hint))];
+  if (!topic) return [heading(parent, title), searchForm(parameters), div('card', emptyNote(hint))];
   const list = await read('list', parameters);
+  const top = [heading(parent, title, list), searchForm(parameters)];
   if ('error' in list) return [...top, ...failureCards(list)];
   const waiting = list.waiting?.map(({ id, detail, until }) => {
     const due = until === null ? '' : `; due on ${format.time(until)}`;
@@ -206,7 +212,8 @@ export async function messagesView({ parameters }) {
   const isOneInstant = list.items[0]?.stored_at === oldest;
   const href = link('messages', { ...parameters, before: String(isOneInstant ? oldest : oldest + 1) });
   const older = list.has_older && html('a', { href }, 'Older', isOneInstant && ' (skips the rest of this millisecond)');
-  return [...top, ...gaps(list.warnings), plainCard(messageTable(topic), list.items, list.items.length, older)];
+  const matches = plainCard(messageTable(topic), list.items, list.items.length, older);
+  return [...top, ...gaps(list.warnings), markIfIncomplete(list.warnings.length === 0, matches)];
 }
 
 /** @type {(body: Body, wanted?: string) => Element} */
@@ -229,12 +236,12 @@ async function traceCards(topic, id) {
   const { message, records, warnings } = trace;
   const groups = Object.entries(message.groups).map(([name, it]) => ({ ...it, subject: nameLink('group', name) }));
   const copies = groups.flatMap((group) => group.copies).filter((copy) => copy.kind !== 'topic');
-  return [
+  const cards = [
     plainCard(STATES, [{ ...message, subject: nameLink('topic', topic) }, ...groups]),
     plainCard(COPIES, [...message.copies, ...copies]),
     ...(records.length > 0 ? [plainCard(REPORTS, records)] : []),
-    ...gaps(warnings),
   ];
+  return [...gaps(warnings), ...cards.map((card) => markIfIncomplete(warnings.length === 0, card))];
 }
 
 /** @param {Route} route */
@@ -242,7 +249,7 @@ export async function messageView({ parameters }) {
   const { topic = '', broker = '', queue = '', at = '' } = parameters;
   const parent = html('a', { class: 'name', href: link('messages', { topic }) }, topic);
   const message = await read('message', { topic, broker, queue, offset: at });
-  if ('error' in message) return [heading(parent, 'Message'), ...failureCards(message)];
+  if ('error' in message) return [heading(parent, 'Message', message), ...failureCards(message)];
   const facts = definitions({
     Location: placeText(message),
     'Offset id': message.offset_id,
@@ -251,7 +258,7 @@ export async function messageView({ parameters }) {
     Retries: String(message.retries),
   });
   return [
-    heading(parent, printable(message.id)),
+    heading(parent, printable(message.id), message),
     bodyCard(message.body, parameters.format),
     div('columns', section('Message', null, facts), section('Properties', null, definitions(message.properties))),
     ...(await traceCards(message.original_topic ?? topic, message.id)),

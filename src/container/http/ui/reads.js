@@ -20,20 +20,39 @@
  * }} Results
  */
 
-/** @typedef {{error: string, sign_in: boolean}} Failure */
+/** @typedef {{error: string, sign_in: boolean, is_outage?: boolean}} Failure */
+
+/**
+ * @typedef {object} Read
+ * @property {Promise<Results[keyof Results] | Failure>} result
+ * @property {number} at The time of the request.
+ * @property {string} clusterState The state at that time.
+ * @property {boolean} [isRepeating]
+ */
 
 const TIMEOUT_MS = 30_000;
 
+/** The time after which an incomplete read is repeated, even if the cluster seems unchanged. */
+const REPEAT_INTERVAL_MS = 30_000;
+
 let viewer = /** @type {?{name: string, header: string}} */ (null);
+let clusterState = '';
 
 /**
- * The reads of the current view, by URL. Each read is audited, so the page's periodic updates must not repeat it.
+ * The reads of the current view, by URL. Each read is audited, so the page's periodic updates must not repeat a complete
+ * one.
  *
- * @type {Map<string, Promise<unknown>>}
+ * @type {Map<string, Read>}
  */
 const reads = new Map();
 
 export const forgetReads = () => reads.clear();
+
+/** @param {string} state A text that changes when an outage begins or ends. */
+export function setClusterState(state) {
+  clusterState = state;
+}
+
 export const viewerName = () => viewer?.name;
 
 /** @type {(name: string, secret: string) => void} */
@@ -45,25 +64,49 @@ export function signOut() {
   viewer = null;
 }
 
-/** @type {(url: URL) => Promise<unknown>} */
+/** @type {(url: string) => Read['result']} */
 async function request(url) {
   try {
     const headers = new Headers(viewer ? { 'Broker-Authorization': viewer.header } : {});
     const response = await fetch(url, { headers, redirect: 'error', signal: AbortSignal.timeout(TIMEOUT_MS) });
     if (response.headers.get('content-type') !== 'application/json') throw new Error(`HTTP status ${response.status}`);
-    return await response.json();
+    return { ...(await response.json()), is_outage: response.status === 503 };
   } catch (error) {
-    return { error: `the read failed: ${error instanceof Error ? error.message : error}`, sign_in: false };
+    const reason = error instanceof Error ? error.message : error;
+    return { error: `the read failed: ${reason}`, sign_in: false, is_outage: true };
   }
 }
 
+/** @type {(url: string) => Read} */
+const startRead = (url) => ({ result: request(url), at: Date.now(), clusterState });
+
 /**
+ * Replaces a read in the background, so that a broker that hangs does not hold up the page's updates.
+ *
+ * @param {string} url
+ * @param {Read} previous
+ */
+async function repeat(url, previous) {
+  previous.isRepeating = true;
+  const next = startRead(url);
+  await next.result;
+  if (reads.get(url) === previous) reads.set(url, next);
+}
+
+/**
+ * Returns a result with the time at which it was read. One that an outage has affected is read again.
+ *
  * @template {keyof Results} Path
  * @param {Path} path
  * @param {Record<string, string>} [parameters]
  */
-export function read(path, parameters = {}) {
-  const url = new URL(`api/messages/${path}?${new URLSearchParams(parameters)}`, location.origin + location.pathname);
-  if (!reads.has(url.href)) reads.set(url.href, request(url));
-  return /** @type {Promise<Results[Path] | Failure>} */ (reads.get(url.href));
+export async function read(path, parameters = {}) {
+  const { href } = new URL(`api/messages/${path}?${new URLSearchParams(parameters)}`, location.origin + location.pathname);
+  const current = reads.get(href) ?? startRead(href);
+  reads.set(href, current);
+  const result = await current.result;
+  const isIncomplete = 'error' in result ? result.is_outage : 'warnings' in result && result.warnings.length > 0;
+  const isDue = current.clusterState !== clusterState || Date.now() - current.at > REPEAT_INTERVAL_MS;
+  if (isIncomplete && isDue && !current.isRepeating) repeat(href, current);
+  return /** @type {(Results[Path] | Failure) & {read_at: number}} */ ({ ...result, read_at: current.at });
 }

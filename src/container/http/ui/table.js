@@ -1,7 +1,10 @@
 // Cards with tables, and their sorting, filtering and paging.
+//
+// One rule lays out all tables, so that no value is hidden: a short cell stays on one line, a long one wraps, and a table
+// that is still too wide shows each row as a block of labelled values.
 
 import { UnavailableError } from './api.js';
-import { emptyNote } from './cells.js';
+import { emptyNote, markIfIncomplete } from './cells.js';
 import { div, html, span } from './dom.js';
 import * as format from './format.js';
 import { link } from './route.js';
@@ -42,8 +45,11 @@ import { link } from './route.js';
 export const PAGE_SIZE = 50;
 const SUMMARY_SIZE = 6;
 
-/** The age above which a list says how old its data is. */
-const NOTABLE_AGE_MS = 10_000;
+/** The number of characters above which a cell is long. */
+const SHORT_CELL_MAX = 24;
+
+/** The width of the window up to which all tables are stacked. It is also in the style sheet. */
+const PHONE = matchMedia('(max-width: 640px)');
 
 /** @type {(column: {isNumber?: boolean}) => string | false} */
 const alignment = ({ isNumber }) => (isNumber ? 'number' : false);
@@ -63,7 +69,27 @@ function table(list, columns, items, heading) {
     html('tr', { class: list.tone?.(item) ?? false }, ...columns.map((column) => cell(item, column))),
   );
   const head = html('thead', {}, html('tr', {}, ...columns.map(heading)));
-  return div('scroll', html('table', { class: list.kind }, head, html('tbody', {}, ...rows)));
+  const element = html('table', { class: list.kind }, head, html('tbody', {}, ...rows));
+  for (const it of element.querySelectorAll('th, td')) {
+    it.classList.toggle('long', (it.textContent ?? '').length > SHORT_CELL_MAX);
+  }
+  return element;
+}
+
+/**
+ * Stacks the tables that are wider than their card.
+ *
+ * @param {() => void} [change] Changes the tables first.
+ */
+export function fitTables(change) {
+  // A page that is shorter during the measurement would lose its scroll position.
+  document.body.style.minHeight = `${document.body.offsetHeight}px`;
+  change?.();
+  const tables = [...document.querySelectorAll('table')];
+  for (const it of tables) it.classList.toggle('stacked', PHONE.matches);
+  const tooWide = tables.filter((it) => it.offsetWidth > (it.parentElement?.clientWidth ?? 0));
+  for (const it of tooWide) it.classList.add('stacked');
+  document.body.style.minHeight = '';
 }
 
 /** @type {(title: string, total: number, controls: Child[], ...content: Child[]) => Element} */
@@ -105,10 +131,13 @@ export function plainCard(list, items, total = items.length, control = null) {
  */
 export async function summary(list, parameters = {}) {
   try {
-    const { items, total } = await list.fetch({ ...parameters, limit: String(SUMMARY_SIZE) });
+    const { items, total, complete, age_ms } = await list.fetch({ ...parameters, limit: String(SUMMARY_SIZE) });
     const columns = list.columns.filter((column) => !column.isDetail);
     const showAll = total > 0 && html('a', { href: link(list.view, parameters) }, 'Show all');
-    return plainCard({ ...list, columns }, items, total, showAll);
+    const element = plainCard({ ...list, columns }, items, total, showAll);
+    const age = format.notableAge('collected', age_ms);
+    if (age) element.append(div('card-foot', age));
+    return markIfIncomplete(complete, element);
   } catch (error) {
     if (!(error instanceof UnavailableError)) throw error;
     return html('p', { class: 'card empty' }, `${list.title}: ${error.message}.`);
@@ -146,7 +175,8 @@ export function pagedCard(list, page, { view, parameters }) {
     page.items.length > 0
       ? table(list, list.columns, page.items, heading)
       : emptyNote(parameters.q || page.total > 0 ? 'Nothing matches.' : list.empty);
-  return card(list.title, page.total, controls, content, pager(page, { view, parameters }));
+  const element = card(list.title, page.total, controls, content, pager(page, { view, parameters }));
+  return markIfIncomplete(page.complete, element);
 }
 
 /**
@@ -160,8 +190,8 @@ function pager({ total, offset, items, complete, age_ms }, { view, parameters })
   const end = offset + items.length;
   const notes = [
     items.length > 0 && `${format.count(offset + 1)}–${format.count(end)} of ${format.count(total)}`,
-    age_ms > NOTABLE_AGE_MS && `collected ${format.duration(age_ms)} ago`,
-    !complete && 'incomplete, because a broker did not respond or a limit was reached',
+    format.notableAge('collected', age_ms),
+    !complete && 'incomplete, because a master has not reported or a limit was reached',
   ].filter(Boolean);
   const hasPages = offset > 0 || end < total;
   return (

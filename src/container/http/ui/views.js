@@ -1,7 +1,7 @@
 // The table of views, the overviews and the configuration. Each view fetches its data and returns its elements.
 
 import { get } from './api.js';
-import { emptyNote, nameLink, tile } from './cells.js';
+import { emptyNote, markIfIncomplete, nameLink, tile } from './cells.js';
 import { areaChart, meter } from './chart.js';
 import { brokerView, groupView, topicView } from './details.js';
 import { div, html, span } from './dom.js';
@@ -71,25 +71,28 @@ function tiles({ container, cluster, samples }) {
       (cluster && cluster.remote_brokers > 0) || !isKnown(field)
         ? history(title, sampled(field), sampledMs, format.rate)
         : history(title, [...past, totals[field]], past.length * HISTORY_STEP_MS, format.rate);
-    return tile(tone, title, total(field, format.rate), '/ s', ...chart);
+    return markIfIncomplete(isKnown(field), tile(tone, title, total(field, format.rate), '/ s', ...chart));
   };
   const disk = totals.disk_used_ratio;
   const lagChart = history('consumer lag', sampled('lag_messages'), sampledMs, format.count);
+  const lagTile = tile('lag', 'Consumer lag', total('lag_messages', format.count), 'messages', ...lagChart);
+  const diskTile = tile(
+    'disk',
+    'Fullest disk',
+    disk === null ? '–' : String(Math.round(disk * 100)),
+    '% used',
+    meter(disk ?? 0, cluster ? 'idle' : (container.disk_health ?? 'ok')),
+    cluster
+      ? div('axis', cluster.fullest_broker && nameLink('broker', cluster.fullest_broker))
+      : div('axis', span('', 'commit logs'), span('', format.bytes(container.log_bytes))),
+  );
   return div(
     'tiles',
     rateTile('incoming', 'Messages in', 'in_per_second', container.in_history),
     rateTile('outgoing', 'Messages out', 'out_per_second', container.out_history),
-    tile('lag', 'Consumer lag', total('lag_messages', format.count), 'messages', ...lagChart),
-    tile(
-      'disk',
-      'Fullest disk',
-      disk === null ? '–' : String(Math.round(disk * 100)),
-      '% used',
-      meter(disk ?? 0, cluster ? 'idle' : (container.disk_health ?? 'ok')),
-      cluster
-        ? div('axis', cluster.fullest_broker && nameLink('broker', cluster.fullest_broker))
-        : div('axis', span('', 'commit logs'), span('', format.bytes(container.log_bytes))),
-    ),
+    markIfIncomplete(isKnown('lag_messages'), lagTile),
+    // A broker reports its disk together with its rates.
+    markIfIncomplete(isKnown('in_per_second'), diskTile),
   );
 }
 
