@@ -6,6 +6,7 @@ const assert = require('node:assert/strict');
 const { execFileSync } = require('node:child_process');
 const readline = require('node:readline');
 const { chromium } = require('playwright-core');
+const { illegibleTexts } = require('./legibility.js');
 
 /** Detects hangs, and does not measure speed. A failed broker may wait a minute before it restarts. */
 const DEADLINE_MS = 120_000;
@@ -14,6 +15,8 @@ const DEADLINE_MS = 120_000;
 const SCREENSHOTS = process.env.STATUS_PAGE_SCREENSHOTS;
 
 const LISTS = ['overview', 'brokers', 'topics', 'groups', 'clients'];
+const SEARCH = '#messages?topic=orders&key=order-1';
+const VIEWS_WITH_SUMS = ['overview', 'topics', 'groups', 'clients', 'topic?name=orders', 'group?name=billing'];
 const CONTAINER_VIEWS = [...LISTS, 'replication', 'config'].map((view) => `container/${view}`);
 
 let browser;
@@ -47,11 +50,19 @@ async function submit(button, fields) {
   await follow('button', button);
 }
 
-/** Returns the text of the elements that are wider than their space. */
-const overflowing = () =>
-  page.$$eval('html, .card, .scroll', (elements) =>
-    elements.filter((element) => element.scrollWidth > element.clientWidth).map((element) => element.textContent),
-  );
+/** Checks the current view in windows of these widths, and leaves it in the last one. */
+async function assertLegible(...widths) {
+  for (const width of widths) {
+    await page.setViewportSize({ width, height: 768 });
+    // The page learns of its new size before the next frame.
+    await page.evaluate(() => new Promise(requestAnimationFrame));
+    assert.deepEqual(await page.evaluate(illegibleTexts), [], `${page.url()} at ${width} px`);
+  }
+}
+
+const count = (selector) => page.locator(selector).count();
+const untilCount = (selector, expected) =>
+  page.waitForFunction(([selector, expected]) => document.querySelectorAll(selector).length === expected, [selector, expected]);
 
 const checks = {
   async open({ url, credentials }) {
@@ -130,10 +141,9 @@ const checks = {
     assert.ok((await brightness()) > 200);
     await page.emulateMedia({ colorScheme: 'dark' });
     assert.ok((await brightness()) < 50);
-    await page.setViewportSize({ width: 360, height: 740 });
     for (const view of [...LISTS, ...CONTAINER_VIEWS, 'broker?name=a', 'topic?name=orders', 'group?name=billing']) {
       await visit(`#${view}`);
-      assert.deepEqual(await overflowing(), [], view);
+      await assertLegible(360);
     }
   },
 
@@ -305,12 +315,11 @@ const checks = {
 
   async messageOnAPhone() {
     await page.emulateMedia({ colorScheme: 'dark' });
-    await page.setViewportSize({ width: 360, height: 740 });
     await page.selectOption('select', 'Hex');
     await see('pre', '7b 22 69 64');
-    assert.deepEqual(await overflowing(), []);
+    await assertLegible(360);
     await follow('.heading a');
-    assert.deepEqual(await overflowing(), []);
+    await assertLegible(360);
   },
 
   async wrongSecretKey() {
@@ -330,6 +339,127 @@ const checks = {
     await submit('Sign out', {});
     await see('.notice', 'your own access key');
     assert.doesNotMatch(await page.textContent('#view'), /confidential/);
+  },
+
+  async longNames({ broker, topic, group, key }) {
+    await visit('#clients');
+    await see('table.clients', group);
+    const details = [`broker?name=${broker}`, `topic?name=${topic}`, 'topic?name=orders', `group?name=${group}`];
+    const reads = [`messages?topic=${topic}&key=${key}`, `message?topic=${topic}&broker=${broker}&queue=0&at=0`];
+    for (const view of [...LISTS, 'sharing', ...details, ...reads, ...CONTAINER_VIEWS]) {
+      await visit(`#${view}`);
+      if (!view.startsWith('container/')) await rows().first().waitFor();
+      await assertLegible(390, 800, 1366);
+      assert.equal(await count('table.stacked'), 0, `${view} has room for columns`);
+    }
+  },
+
+  async longListOfProblems() {
+    await openTab('Overview');
+    await page.locator('.health li').nth(3).waitFor();
+    await assertLegible(1366, 390);
+    await openTab('Topics');
+    await see('.health li:last-child', /^and \d+ more$/);
+    await openTab('Overview');
+  },
+
+  async otherTabWhileOffline() {
+    await see('.health.error', /The container does not respond.*The data below is from/);
+    assert.equal(await count('.stale .tile'), 4);
+    await page.locator('nav a', { hasText: 'Topics' }).click();
+    await see('#view', /^No data\.$/);
+    assert.doesNotMatch(await page.innerText('body'), /The data below|checked/);
+  },
+
+  async hungContainer() {
+    await see('.stale:not(.offline) .health', 'Clients can send and receive');
+    const opacity = await page.$eval('#health', (element) => Number(getComputedStyle(element).opacity));
+    assert.ok(opacity < 0.5, 'the verdict is greyed out');
+    await page.locator('nav a', { hasText: 'Topics' }).click();
+    await see('#view', /^Loading…$/);
+  },
+
+  async completeFigures() {
+    await visit('#overview');
+    await see('.health.ok', '12 of 12 replicas serving');
+    await see('.tile.lag .value', /^8messages$/);
+    for (const view of VIEWS_WITH_SUMS) {
+      await visit(`#${view}`);
+      await untilCount('.incomplete', 0);
+    }
+  },
+
+  async removedMaster(host) {
+    await visit('#broker?name=broker-c');
+    await see('.health', '11 of 12 replicas serving');
+    await see('table.brokers tr', 'masterserving');
+    await see('table.brokers tr', new RegExp(`on ${host}127.*nonemissing`));
+    assert.equal(await page.locator('table.brokers tr', { hasText: 'master' }).count(), 1);
+    await see('.health li', new RegExp(`host ${host}\\b.*"mqcontainer reload [^"]*--host ${host}\\b`));
+  },
+
+  async removedBroker() {
+    await visit('#overview');
+    await see('.health.error', '9 of 12 replicas serving');
+    await see('.tile.lag .value', /^≥ 6messagesincomplete$/);
+    await untilCount('.replica.down', 3);
+    for (const view of VIEWS_WITH_SUMS) {
+      await visit(`#${view}`);
+      const figures = await page.locator('#view :is(.tile, .card-head):not(:has(+ .hosts))').allTextContents();
+      assert.ok(figures.length > 0, view);
+      for (const text of figures) assert.match(text, /incomplete/, view);
+    }
+    await see('.notice', 'at least 6 waiting messages');
+    await visit(SEARCH);
+    await see('.card-head h2', /^Newest messages6incomplete$/);
+    await assertLegible(390, 1366);
+  },
+
+  async verdict(firstLineOfStatus) {
+    const headline = await page.textContent('.health.error h1');
+    assert.match(headline, /^Clients cannot use .*broker-c/);
+    assert.ok(firstLineOfStatus.includes(headline), firstLineOfStatus);
+  },
+
+  async incompleteSearch(reason) {
+    await visit(SEARCH);
+    await see('.notice', new RegExp(`^Incomplete: .*(${reason})`));
+    await see('.heading', /as of .*\d\d:\d\d:\d\d/);
+  },
+
+  /** The search repeats itself until it is complete, and then only on request. */
+  async recoveredSearch() {
+    await see('.card-head h2', /^Newest messages8$/);
+    assert.equal(await count('.notice'), 0);
+    await Promise.all([page.waitForRequest(/api\/messages\/list/), follow('button', 'Refresh')]);
+  },
+
+  async twoHostsDown() {
+    await see('.health.error li', /a and c are down.*Start one/);
+    assert.doesNotMatch(await page.textContent('.health'), /cut off|check the network/i);
+    await untilCount('table.hosts tr.error', 2);
+  },
+
+  async watchForAlarms() {
+    await openTab('Overview');
+    await see('.health', '12 of 12 replicas serving');
+    await untilCount('.replica.ok', 12);
+    await untilCount('.health .state.error', 0);
+    assert.equal(await count('table.hosts tr:last-child .replica.master'), 0);
+    await page.evaluate(() => {
+      window.alarms = [];
+      const record = () => {
+        const alarm = document.querySelector('.health .state.error, .replica.down');
+        if (alarm) window.alarms.push(document.querySelector('.health').textContent);
+      };
+      new MutationObserver(record).observe(document.body, { subtree: true, childList: true, attributes: true });
+    });
+  },
+
+  async noAlarmWasRaised() {
+    await see('table.hosts tr:last-child .replica.master');
+    await see('.health.ok', '12 of 12 replicas serving');
+    assert.deepEqual(await page.evaluate(() => window.alarms), []);
   },
 
   async largeLists() {

@@ -1,6 +1,8 @@
 //! The status page in headless Chromium. The test changes the cluster, and `browser.js` checks what the open page
 //! shows. The page is not reloaded between checks, so they also prove that it updates itself.
 
+mod outage;
+
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
