@@ -83,11 +83,9 @@ fn the_page_says_what_a_removed_broker_leaves_out() {
     browser.check("verdict", json!(status.lines().next()));
 
     browser.check("incompleteSearch", json!("broker-c is missing"));
-    std::thread::scope(|scope| {
-        for host in &cluster.hosts {
-            scope.spawn(move || host.run("reload --yes --timeout 60s").ok());
-        }
-    });
+    for host in &cluster.hosts {
+        host.run("reload --yes --timeout 60s").ok();
+    }
     browser.check("recoveredSearch", Value::Null);
     browser.check("completeFigures", Value::Null);
 }
