@@ -107,7 +107,7 @@ pub(super) async fn group(
         .await
 }
 
-/// Returns whether a cached group is an expiring one, which starts where its topics end when its consumer registers.
+/// Returns whether a cached group is an expiring one, which starts when a broker first hears of its consumer.
 pub(super) fn is_expiring_group(shared: &Shared, name: &str) -> bool {
     shared.metadata.groups.peek(name).is_some_and(|group| group.is_expiring)
 }
@@ -193,7 +193,7 @@ async fn load_group(
         |response: &_| matches!(response, Err(Error::Broker { code: response::SUBSCRIPTION_GROUP_NOT_EXIST, .. }));
     let mut response = query_any_master(shared, &masters, &request).await;
     if is_unknown(&response) {
-        trigger_group_creation(shared, requester, &masters, name).await?;
+        join_and_leave(shared, requester, &masters, name).await?;
         response = query_any_master(shared, &masters, &request).await;
     }
     if is_unknown(&response) {
@@ -206,7 +206,7 @@ async fn load_group(
 
 /// Joins and then leaves a group, which makes a broker with `autoCreateSubscriptionGroup` create it. Java brokers do
 /// not need this, because they ignore `existing_only` and create the group whenever its configuration is queried.
-async fn trigger_group_creation(
+pub(super) async fn join_and_leave(
     shared: &Shared,
     requester: &Requester,
     masters: &[Master],

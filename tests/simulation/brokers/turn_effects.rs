@@ -19,7 +19,7 @@ use mqcontainer_protocol::ids::PhysicalOffset;
 use mqcontainer_protocol::raft::{Gossip, MemberId, Message, Term};
 use mqcontainer_protocol::record::{BodyCrc, RecordView, records};
 use mqcontainer_raft::HardState;
-use mqcontainer_store::{Job, ReadMode, View};
+use mqcontainer_store::{Job, ReadError, ReadMode, View};
 
 use super::cluster::address;
 
@@ -211,6 +211,7 @@ impl Host for TurnEffects {
             }
             Action::SaveRaftState { hard_state } => self.hard_states.push(hard_state),
             Action::Scan(scan) => self.scans.push(scan),
+            Action::SurveyStarts { groups } => self.scans.push(Arc::new(StartSurvey(groups))),
             Action::Pull { pull } => self.pulls.push(*pull),
             Action::CallPeer { address, command, timeout_millis, then } => {
                 let timeout_millis = timeout_millis.cast_signed();
@@ -235,5 +236,19 @@ impl Host for TurnEffects {
             // The others concern NameServers, queries and connections, which are not simulated.
             _ => {}
         }
+    }
+}
+
+/// Answers a survey in a later turn, as a scan would. The simulated cluster has no other broker name.
+#[derive(Debug)]
+struct StartSurvey(Vec<Arc<str>>);
+
+impl Scan<Event> for StartSurvey {
+    fn read(&self, _: &View, _: ReadMode) -> Result<Event, ReadError> {
+        Ok(self.failure_event(String::new()))
+    }
+
+    fn failure_event(&self, _: String) -> Event {
+        Event::StartsSurveyed(self.0.iter().map(|group| (Arc::clone(group), Default::default())).collect())
     }
 }

@@ -211,7 +211,7 @@ impl Core {
             metadata_writes: MetadataWrites::new(time.steady),
             config_file: BrokerConfWrites::default(),
         };
-        Ok(Core {
+        let mut core = Core {
             context: BrokerContext::new(config, view, time),
             metadata: Metadata::new(topics, groups),
             clients: Clients::default(),
@@ -231,7 +231,9 @@ impl Core {
             config_version: DataVersion::new(now),
             store_failure: None,
             last_housekeeping: time.steady,
-        })
+        };
+        core.note_takeover();
+        Ok(core)
     }
 
     /// Sets the current time for the calls that follow, and returns the wall clock time.
@@ -290,6 +292,8 @@ impl Core {
             }
             Event::ConsumersFound(found) => added_queues::on_consumers_found(metadata, consumer_state, context, &found),
             Event::GroupsSurveyed(survey) => self.on_groups_surveyed(survey, actions),
+            Event::StartsSurveyed(results) => self.on_starts_surveyed(results, actions),
+            Event::StartFound(found) => self.on_start_found(*found),
             Event::Flushed(flushed) => self.on_flushed(flushed, actions),
             Event::MessagesArrived(arrivals) => self.on_messages_arrived(now, arrivals, actions),
             Event::TermStateRead(read) => self.on_term_state_read(read, actions),
@@ -349,10 +353,11 @@ impl Core {
         self.tick_controller_replica(actions);
         self.process_deferred_queries(now, actions);
         let Core { context, metadata, clients, transactions, consumer_state, ha, .. } = self;
-        added_queues::start_groups(metadata, consumer_state, clients, context, actions);
+        added_queues::start_groups(metadata, consumer_state, context, actions);
         transactions::maintain(transactions, &mut consumer_state.offsets, clients, ha, context, actions);
         self.maintain_pop(actions);
         self.maintain_expiring_groups(actions);
+        self.maintain_group_starts(actions);
         self.lite_handler().tick(actions);
         self.consumer_state.throttles.refund_unused_grants();
         self.retention_handler().tick(actions);
@@ -474,7 +479,7 @@ impl Core {
                 Claimant::Pull { .. } => {
                     serve_granted_pulls(&mut self.consumer_state, &self.context, &group, &claimant, actions)
                 }
-                Claimant::Pop { topic, .. } => self.pop.on_credit_granted(&TopicGroup { topic, group }),
+                Claimant::Pop { topic, .. } => self.pop.wake_polls(&TopicGroup { topic, group }),
                 Claimant::Lite { client } => self.lite.on_credit_granted(group, client),
             }
         }

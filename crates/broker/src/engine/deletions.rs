@@ -180,6 +180,7 @@ impl Core {
     pub(crate) fn clear_group_state(&mut self, group: &str) {
         self.clients.consumers.remove_offline_group(group);
         self.clients.idle_groups.forget(group);
+        self.clients.starts.pending.retain(|pair, _| *pair.group != *group);
         self.stats.remove_group(group);
         // A master keeps or removes its pull offsets together with the consumer offsets.
         if self.context.is_slave() {

@@ -17,6 +17,7 @@
 //! housekeeping.rs       expiry of inactive clients   requests/        routing requests to handlers
 //! ha/                   elections and replication    term_state.rs    passing state on to the next master
 //! expiring_groups/      deleting idle groups         queue_ends/      offsets beyond the end of their queue
+//! group_starts/         starts that other brokers know
 //! ```
 //!
 //! Invariant: actions are carried out in the order in which they were produced.
@@ -27,6 +28,7 @@ pub mod core;
 mod deletions;
 mod expiring_groups;
 mod filter_changes;
+mod group_starts;
 pub mod ha;
 mod housekeeping;
 pub mod machine;

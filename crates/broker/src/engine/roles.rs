@@ -84,6 +84,7 @@ impl Core {
     ///
     /// The patterns have no `..`, so that a new field does not compile until its lifetime has been chosen here.
     fn drop_term_state(&mut self, actions: &mut Vec<Action>) {
+        self.note_takeover();
         let Core {
             context,
             clients,
@@ -133,11 +134,21 @@ impl Core {
         // Lite topics drop the rest themselves when the broker starts or stops serving, as it also does as acting master.
         lite.snapshot_to_restore = None;
         // Clients stay connected to a slave.
-        let Clients { locks, lock_votes, idle_groups, producers: _, consumers: _, notifier: _, deferred_requests: _ } =
-            clients;
+        let Clients {
+            locks,
+            lock_votes,
+            idle_groups,
+            starts,
+            start_surveys: _,
+            producers: _,
+            consumers: _,
+            notifier: _,
+            deferred_requests: _,
+        } = clients;
         locks.clear();
         lock_votes.cancel_all();
         idle_groups.restart();
+        starts.pending.clear();
         // The delivery of timers checks the role itself.
         let ScheduledMessages { delays, timers: _, topic: _, group: _ } = schedule;
         delays.rewind_to_durable();

@@ -114,6 +114,12 @@ pub enum Action {
         /// The groups.
         groups: Vec<Arc<str>>,
     },
+    /// Asks the other masters of the cluster what they know about the start of these groups. The result is an
+    /// `Event::StartsSurveyed`.
+    SurveyStarts {
+        /// The groups.
+        groups: Vec<Arc<str>>,
+    },
     /// Runs a scan: a store read that a feature, such as POP, defines for its own use. The result is the event that the
     /// scan returns.
     Scan(Arc<dyn Scan<Event>>),

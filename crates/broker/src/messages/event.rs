@@ -35,10 +35,12 @@ use crate::features::send::reply::{PendingReply, PushFailure};
 use crate::features::transactions::TransactionReadResult;
 use crate::tables::clients::heartbeat::DecodedHeartbeat;
 use crate::tables::clients::idle_groups::GroupSurvey;
+use crate::tables::clients::start_surveys::StartElsewhere;
 use crate::tables::metadata::persistence::MetadataFile;
 use crate::tables::metadata::snapshot::Differences;
 use crate::tables::offsets::added_queues::ConsumersElsewhere;
 use crate::tables::offsets::reset_lookup::OffsetsFound;
+use crate::tables::offsets::start_lookup::StartFound;
 
 /// An input for the core to handle.
 #[derive(Debug)]
@@ -130,6 +132,10 @@ pub enum Event {
     ConsumersFound(Vec<ConsumersElsewhere>),
     /// The other replicas and brokers have been asked whether some idle groups are in use there.
     GroupsSurveyed(GroupSurvey),
+    /// The other masters have been asked about the start of these groups.
+    StartsSurveyed(Vec<(Arc<str>, StartElsewhere)>),
+    /// The search for the first offsets of an expiring group finished.
+    StartFound(Box<StartFound>),
     /// The commit log is flushed up to this offset.
     Flushed(PhysicalOffset),
     /// New messages have become readable.
@@ -300,6 +306,12 @@ impl From<ReplayChunk> for Event {
 impl From<SnapshotRead> for Event {
     fn from(result: SnapshotRead) -> Event {
         Event::TermStateRead(result)
+    }
+}
+
+impl From<StartFound> for Event {
+    fn from(result: StartFound) -> Event {
+        Event::StartFound(Box::new(result))
     }
 }
 

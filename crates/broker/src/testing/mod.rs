@@ -35,6 +35,7 @@ use crate::handlers::pull;
 use crate::messages::action::Action;
 use crate::messages::event::{Event, PullCompleted};
 use crate::runtime::metrics_collector::SnapshotBuilder;
+use crate::tables::clients::start_surveys::StartElsewhere;
 use crate::tables::metadata::persistence::MetadataFile;
 use crate::tables::metadata::table::Table as _;
 use crate::tables::metrics::lag::SeriesSlots;
@@ -70,6 +71,8 @@ pub(crate) struct TestBroker {
     pub(super) reads: usize,
     /// The number of turns after which a real broker would have yielded to other tasks.
     pub(super) yields: usize,
+    /// What the other brokers say about the start of any group. While this is `None`, the test answers the surveys.
+    pub(super) start_elsewhere: Option<StartElsewhere>,
     /// Store jobs that wait for `store_jobs_enabled`.
     jobs: Vec<Job>,
     inputs: Inputs,
@@ -154,6 +157,7 @@ impl TestBroker {
             store_jobs_enabled: true,
             reads: 0,
             yields: 0,
+            start_elsewhere: Some(StartElsewhere::default()),
             inputs: Inputs::default(),
             jobs: Vec::new(),
             disk,
@@ -324,6 +328,7 @@ impl TestBroker {
             reads: &mut self.reads,
             metadata_writes_succeed: self.metadata_writes_succeed,
             append_duration: self.append_duration,
+            start_elsewhere: self.start_elsewhere,
             did_work: false,
             resulting_events: Vec::new(),
             jobs: Vec::new(),
@@ -433,6 +438,7 @@ struct TestHost<'a> {
     reads: &'a mut usize,
     metadata_writes_succeed: bool,
     append_duration: Duration,
+    start_elsewhere: Option<StartElsewhere>,
     /// Whether the turn did work, in which case another turn may be needed.
     did_work: bool,
     resulting_events: Vec<Event>,
@@ -465,6 +471,10 @@ impl Host for TestHost<'_> {
                 let response = query.run(&self.view, ReadMode::Blocking).unwrap();
                 return self.reply(to, response);
             }
+            Action::SurveyStarts { groups } => match self.start_elsewhere {
+                Some(found) => Event::StartsSurveyed(groups.into_iter().map(|group| (group, found)).collect()),
+                None => return self.recorded_actions.push(Action::SurveyStarts { groups }),
+            },
             Action::SaveEpochs { .. } => Event::EpochsSaved { result: Ok(()) },
             Action::SaveSlaves { .. } => Event::SlaveListSaved { result: Ok(()) },
             action => match self.try_execute_read(action) {

@@ -15,6 +15,11 @@ use crate::json::enum_or_default;
 #[doc(hidden)]
 pub const GROUP_IN_USE_FIELD: &str = "groupInUse";
 
+/// A field of the response about an expiring group's connections: the milliseconds since the group may have started on
+/// this broker. Java brokers and those up to 0.1.5 never set it.
+#[doc(hidden)]
+pub const GROUP_AGE_FIELD: &str = "groupAge";
+
 /// Java: `Connection`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -116,16 +116,23 @@ async fn on_client_command(
     let may_retry = || shared.monotonic_now() < deadline && !shared.env.tasks.is_cancelled();
     // `complete_settings` adds the server's values to the settings, which are then sent back. It returns the client's
     // profile: the group and topics that the settings name.
-    session.set_profile(loop {
-        match settings::complete_settings(shared, &caller.requester, settings).await {
+    loop {
+        let outcome = match settings::complete_settings(shared, &caller.requester, settings).await {
+            Ok(profile) => {
+                session.set_profile(profile);
+                Box::pin(session.register_expiring_group(shared, &caller.requester)).await
+            }
+            Err(error) => Err(error),
+        };
+        match outcome {
+            Ok(()) => break,
             // The codes from `TooManyRequests` upwards mean overload or a server error, which may be temporary.
             Err(error) if error.code() >= Code::TooManyRequests && may_retry() => {
                 tokio::time::sleep(SETTINGS_RETRY_INTERVAL).await
             }
-            outcome => break outcome.map_err(settings_error)?,
+            Err(error) => return Err(settings_error(error).into()),
         }
-    });
-    Box::pin(session.register_expiring_group(shared)).await;
+    }
     session.heartbeat_if_due(shared, shared.monotonic_now());
     command.status = Some(Code::Ok.into());
     responses.send(&*command).await.map(|()| None)

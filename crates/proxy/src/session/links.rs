@@ -201,14 +201,25 @@ impl Session {
         shared.spawn(TaskKind::Proxy, Arc::clone(self).send_heartbeats(Arc::clone(shared), state.profile.clone()));
     }
 
-    /// Registers the consumer of an expiring group with its brokers, and waits for them. Its group starts at that moment,
-    /// and must receive what is sent once the client has started.
-    pub(crate) async fn register_expiring_group(self: &Arc<Self>, shared: &Arc<Shared>) {
+    /// Registers the consumer of an expiring group with its brokers, and waits for them. The group must receive what is
+    /// sent once the client has started, even if this Proxy then dies. At least one broker must therefore have seen it,
+    /// from which the others learn its start.
+    pub(crate) async fn register_expiring_group(
+        self: &Arc<Self>,
+        shared: &Arc<Shared>,
+        requester: &Requester,
+    ) -> Result<(), Error> {
         let group = self.state.lock().profile.group.clone();
-        if group.is_some_and(|group| metadata::is_expiring_group(shared, &group)) {
-            let heartbeats = Arc::clone(self).send_heartbeats(Arc::clone(shared), self.profile());
-            let _timeout_result = tokio::time::timeout(REGISTRATION_TIMEOUT, heartbeats).await;
+        let Some(group) = group.filter(|group| metadata::is_expiring_group(shared, group)) else { return Ok(()) };
+        let heartbeats = Arc::clone(self).send_heartbeats(Arc::clone(shared), self.profile());
+        let _timeout_result = tokio::time::timeout(REGISTRATION_TIMEOUT, heartbeats).await;
+        let has_reached_broker = self.state.lock().has_reached_broker;
+        if !has_reached_broker {
+            let masters = shared.routes.fetch_masters_preferring(&shared.options.cluster).await?;
+            metadata::join_and_leave(shared, requester, &masters, &group).await?;
+            self.state.lock().has_reached_broker = true;
         }
+        Ok(())
     }
 
     async fn send_heartbeats(self: Arc<Self>, shared: Arc<Shared>, profile: ClientProfile) {
@@ -253,7 +264,9 @@ impl Session {
         }
         let command = command_with_body(request::HEART_BEAT, &heartbeat_data(&self.broker_client_id, profile));
         let command = Command { language: self.language, version: version::CURRENT, ..command };
-        self.call(shared, &requester, master, command, SHORT_TIMEOUT).await.is_ok()
+        let is_registered = self.call(shared, &requester, master, command, SHORT_TIMEOUT).await.is_ok();
+        self.state.lock().has_reached_broker |= is_registered;
+        is_registered
     }
 
     /// Returns the `Requester` for a request that the Proxy sends on the client's behalf, such as a heartbeat: the

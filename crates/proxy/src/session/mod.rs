@@ -95,6 +95,8 @@ struct State {
     /// When the client's next heartbeat to its brokers is due.
     next_heartbeat: Duration,
     is_sending_heartbeat: bool,
+    /// Whether any broker has accepted a heartbeat for the client.
+    has_reached_broker: bool,
     leases: leases::Leases,
     /// The earliest time at which `drop_finished_leases` may check the leases again.
     next_lease_check: Duration,

@@ -1,11 +1,11 @@
 //! Expiring groups: those with one of `groups.expiring_prefixes`. An application gives each instance such a group, so that
 //! every instance receives every message. They are ordinary groups, except that they are always created on first use,
-//! start at the end of their topics, and are deleted when they are idle.
+//! start when their consumer does (`engine/group_starts/`), and are deleted when they are idle.
 //!
 //! A deletion cannot be undone, and a consumer that returns afterwards skips what was sent meanwhile. A master therefore
 //! deletes a group only if all of this holds:
 //!
-//! - For `groups.idle_timeout`, the group was not paused, had no member here, and neither polled nor acknowledged. A Proxy
+//! - For `groups.idle_timeout`, the group was not paused, had no member here, and made no consumer's request. A Proxy
 //!   registers its clients as members.
 //! - This broker has served consumers as master during all that time.
 //! - A *survey* has found the first condition true on every other replica and broker of the cluster
@@ -16,69 +16,73 @@
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
-
-use mqcontainer_protocol::body::connection::GROUP_IN_USE_FIELD;
+use mqcontainer_auth::{ResourceKind, required_rights};
+use mqcontainer_protocol::body::connection::{GROUP_AGE_FIELD, GROUP_IN_USE_FIELD};
 use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::delivery_limit::DeliveryLimit;
 use mqcontainer_protocol::headers::client::ConsumerGroupRequest;
-use mqcontainer_protocol::ids::{Moment, QueueId, millis};
-use mqcontainer_protocol::topic_name;
+use mqcontainer_protocol::headers::offset::QueryConsumerOffsetRequest;
+use mqcontainer_protocol::ids::{Moment, millis};
+use mqcontainer_protocol::requests::{Permission, Port};
 
 use super::core::Core;
 use crate::basics::error::Error;
-use crate::features::pop::inflight::GroupQueue;
 use crate::handlers::admin::stats;
 use crate::handlers::ha::requirements::Mastership;
 use crate::messages::action::Action;
 use crate::tables::clients::idle_groups::GroupSurvey;
 use crate::tables::clients::registry::HEARTBEAT_TIMEOUT_MILLIS;
 use crate::tables::metadata::groups::is_expiring;
-use crate::tables::offsets::TopicGroup;
-use crate::tables::offsets::progress::Tracking;
-use crate::tables::offsets::start::{QueueHistory, Start};
 
 /// The number of groups that a sweep visits in one turn.
 const GROUPS_PER_TURN_MAX: usize = 256;
 
-/// The requests that show a consumer at work, even if it sends no heartbeats.
-const CONSUMER_REQUESTS: [i32; 8] = [
-    request::PULL_MESSAGE,
-    request::LITE_PULL_MESSAGE,
-    request::UPDATE_CONSUMER_OFFSET,
-    request::POP_MESSAGE,
-    request::POP_LITE_MESSAGE,
-    request::NOTIFICATION,
-    request::ACK_MESSAGE,
-    request::CHANGE_MESSAGE_INVISIBLETIME,
-];
+/// Returns whether a request shows a consumer at work. A heartbeat does too, but its handler notes that, because a
+/// large one is decoded outside the actor.
+fn is_consumer_request(command: &Command) -> bool {
+    match Port::Broker.policy(command.code).unwrap_or_default().permission {
+        Permission::Sub | Permission::SubOrUpdate => command.code != request::HEART_BEAT,
+        // A tool that only watches a group asks for no offer.
+        _ if command.code == request::QUERY_CONSUMER_OFFSET => QueryConsumerOffsetRequest::decode(&command.ext)
+            .is_ok_and(|header| header.set_zero_if_not_found != Some(false)),
+        _ => false,
+    }
+}
 
 impl Core {
     /// Notes a consumer's request, even if the broker goes on to refuse it.
     pub(super) fn record_group_activity(&mut self, command: &Command) {
-        if !self.has_expiring_groups() || !CONSUMER_REQUESTS.contains(&command.code) {
+        if !self.has_expiring_groups() || !is_consumer_request(command) {
             return;
         }
-        let Some(group) = command.ext.get("consumerGroup").filter(|name| is_expiring(&self.context.config, name))
-        else {
-            return;
-        };
         let poll_time = command.ext.get("pollTime").or_else(|| command.ext.get("suspendTimeoutMillis"));
         // No poll is held for longer than a heartbeat lasts.
         let hold_millis =
             poll_time.and_then(|text| text.parse::<i64>().ok()).unwrap_or(0).clamp(0, HEARTBEAT_TIMEOUT_MILLIS);
-        self.clients.idle_groups.on_request(group, self.context.time.steady.plus(hold_millis));
+        // Access control knows where each request names its groups, in its header or in its body.
+        for right in required_rights(Port::Broker, command, "").unwrap_or_default() {
+            if right.resource.kind == ResourceKind::Group
+                && let Some(group) = right.resource.name.as_deref()
+                && is_expiring(&self.context.config, group)
+            {
+                self.clients.idle_groups.on_request(group, self.context.time, hold_millis);
+            }
+        }
     }
 
-    /// Handles GET_CONSUMER_CONNECTION_LIST, with which other brokers also survey a group.
+    /// Handles GET_CONSUMER_CONNECTION_LIST, with which other brokers also survey a group's use and start.
     pub(super) fn consumer_connection(&self, command: &Command) -> Result<Command, Error> {
         let group = ConsumerGroupRequest::decode(&command.ext)?.consumer_group;
-        Ok(stats::consumer_connection(&self.clients, command).unwrap_or_else(|offline| {
+        let mut response = stats::consumer_connection(&self.clients, command).unwrap_or_else(|offline| {
             let mut response = offline.to_response();
             response.ext.set_some(GROUP_IN_USE_FIELD, self.is_in_use(group).then_some(true));
             response
-        }))
+        });
+        if is_expiring(&self.context.config, group) {
+            response.ext.set(GROUP_AGE_FIELD, self.clients.start_age(&self.context, group));
+        }
+        Ok(response)
     }
 
     pub(super) fn expiring_groups_deadline(&self) -> Option<Moment> {
@@ -87,12 +91,10 @@ impl Core {
 
     pub(super) fn maintain_expiring_groups(&mut self, actions: &mut Vec<Action>) {
         let Some(next_sweep) = self.expiring_groups_deadline() else { return self.clients.idle_groups.clear() };
-        if self.clients.idle_groups.has_joined_groups() {
-            self.start_joined_groups();
-        }
         let (now, idle_millis) = (self.context.time.steady, self.idle_millis());
         if now >= next_sweep {
             self.sweep_groups(now, idle_millis);
+            self.retry_failed_starts();
         }
         let groups = self.clients.idle_groups.begin_survey(now, idle_millis);
         actions.extend(groups.map(|groups| Action::SurveyGroups { groups }));
@@ -122,12 +124,12 @@ impl Core {
         !self.context.config.expiring_groups.prefixes.is_empty()
     }
 
-    fn idle_millis(&self) -> i64 {
+    pub(super) fn idle_millis(&self) -> i64 {
         millis(self.context.config.expiring_groups.idle_timeout)
     }
 
     /// Returns whether this broker serves consumers, and has loaded all that its predecessor knew of them.
-    fn knows_consumers(&self) -> bool {
+    pub(super) fn knows_consumers(&self) -> bool {
         self.ha.may_deliver_delayed(&self.context) && self.pop.leases().is_some()
     }
 
@@ -167,7 +169,10 @@ impl Core {
                 self.clients.idle_groups.group_after(&last),
             ];
             let Some(group) = candidates.into_iter().flatten().min().cloned() else { return };
-            if is_expiring(&self.context.config, &group) && self.has_group(&group) {
+            // A group that this replica lacks may still have started here.
+            let is_kept =
+                || self.has_group(&group) || !self.clients.idle_groups.has_been_idle(&group, now, idle_millis);
+            if is_expiring(&self.context.config, &group) && is_kept() {
                 let is_held = self.is_connected_or_paused(&group);
                 self.clients.idle_groups.on_swept(&group, is_held, now, idle_millis);
             } else {
@@ -176,56 +181,5 @@ impl Core {
             last = group;
         }
         self.clients.idle_groups.suspend_sweep(last);
-    }
-
-    /// Fixes where the groups start that have sent a heartbeat. Their first poll of this broker may come much later, and
-    /// would skip what was sent until then.
-    fn start_joined_groups(&mut self) {
-        let is_loading = self.ha.performs_master_duties(&self.context) && !self.knows_consumers();
-        if is_loading {
-            return;
-        }
-        let groups = self.clients.idle_groups.take_joined_groups();
-        if !self.knows_consumers() {
-            return;
-        }
-        let changes_before = self.consumer_state.offsets.change_count();
-        for group in groups {
-            let Some(consumers) = self.clients.consumers.get(&group) else { continue };
-            let topics = consumers.last_subscribed_topics().filter(|topic| !topic_name::is_retry(topic));
-            let pairs = topics.filter_map(|topic| self.metadata.topics.get(topic)).map(|(topic, config)| {
-                (TopicGroup { topic: Arc::clone(topic), group: Arc::clone(&group) }, config.read_queue_nums)
-            });
-            for (pair, queue_count) in pairs.collect::<Vec<_>>() {
-                self.start_at_end(pair, queue_count);
-            }
-        }
-        if self.consumer_state.offsets.change_count() != changes_before {
-            // After a crash that lost these offsets, the group would start at a later end.
-            let now = self.context.time.steady;
-            self.responses.metadata_writes.make_offsets_due(now, &self.context.config);
-            self.ha.next_offsets_record_at = now;
-        }
-    }
-
-    /// Gives a group an offset in each queue in which it has no position yet, unless it asks for another start.
-    fn start_at_end(&mut self, topic_group: TopicGroup, queue_count: i32) {
-        if self.consumer_view().tracking(&topic_group) != Tracking::Offsets(Start::NextMessage) {
-            return;
-        }
-        let Core { context, consumer_state, pop, .. } = self;
-        let mut queue = GroupQueue { topic_group, id: QueueId(0) };
-        for id in (0..queue_count).map(QueueId) {
-            queue.id = id;
-            let TopicGroup { topic, group } = &queue.topic_group;
-            let has_position = consumer_state.offsets.pull_offset(topic, group, id).is_some()
-                || pop.leases().is_some_and(|leases| leases.cursor(&queue).is_some());
-            if !has_position {
-                let start =
-                    if consumer_state.added_queues.awaits_groups(topic, id) { Start::End } else { Start::NextMessage };
-                let offset = QueueHistory::of(&context.view, topic, id).start(start);
-                consumer_state.offsets.commit(context.time.wall, topic, group, id, offset);
-            }
-        }
     }
 }

@@ -29,6 +29,7 @@ fn broker() -> TestBroker {
     broker.create_topic("t");
     broker.finish_search_for_consumers("t");
     broker.produce("t", 0, "old", "");
+    broker.advance_millis(1);
     broker
 }
 
@@ -131,16 +132,19 @@ fn a_group_is_created_on_first_use_and_starts_at_the_end() {
     for group in ["live-joined", "live-popping"] {
         assert_eq!(pop(broker, group), ["new"], "{group}");
     }
-    assert_eq!(offered_offset(broker, "live-pulling", "t"), None, "the client then asks for the end");
+    broker.advance_millis(1);
+    assert_eq!(offered_offset(broker, "live-pulling", "t"), Some(2));
 }
 
 #[test]
 fn a_client_may_ask_for_another_start() {
     let broker = &mut broker();
-    for (group, from) in [("live-first", "CONSUME_FROM_FIRST_OFFSET"), ("live-time", "CONSUME_FROM_TIMESTAMP")] {
+    for (group, from, offer) in
+        [("live-first", "CONSUME_FROM_FIRST_OFFSET", Some(0)), ("live-time", "CONSUME_FROM_TIMESTAMP", None)]
+    {
         broker.send(heartbeat_request(group, from));
         assert!(exists(broker, group));
-        assert_eq!(offered_offset(broker, group, "t"), None, "{group}");
+        assert_eq!(offered_offset(broker, group, "t"), offer, "{group}");
     }
 }
 
@@ -150,13 +154,11 @@ fn a_group_skips_nothing_in_a_topic_that_is_newer_than_itself() {
     broker.heartbeat(1, "live-waiting", &["u"]);
     broker.create_topic("u");
     broker.produce("u", 0, "x", "");
-    // This group may have come from another broker of the topic.
-    broker.heartbeat(2, "live-arriving", &["u"]);
-    broker.finish_search_for_consumers("u");
+    broker.advance_millis(1_000);
     broker.heartbeat(1, "live-waiting", &["u"]);
     broker.heartbeat(3, "live-later", &["u"]);
-    let groups = ["live-waiting", "live-arriving", "live-later"];
-    assert_eq!(groups.map(|group| offered_offset(broker, group, "u")), [Some(0), Some(0), Some(1)]);
+    let groups = ["live-waiting", "live-later"];
+    assert_eq!(groups.map(|group| offered_offset(broker, group, "u")), [Some(0), Some(1)]);
 }
 
 #[test]
@@ -197,6 +199,36 @@ fn a_group_that_is_connected_paused_or_polling_stays() {
     // Meanwhile, the heartbeat and the poll time out.
     sweep(broker, 4 + SWEEPS_UNTIL_EXPIRY);
     assert_eq!(groups.map(|group| exists(broker, group)), [false, true, false, false, false]);
+}
+
+#[test]
+fn every_request_of_a_consumer_keeps_its_group_but_watching_does_not() {
+    let queue = [("consumerGroup", "live-1"), ("topic", "t"), ("queueId", "0")];
+    let with_queue = |code, fields: &[(&str, &str)]| command(code, &[&queue[..], fields].concat(), "");
+    let ack = r#"{"acks":[{"c":"live-1","t":"t","r":"0","so":0,"q":0,"rq":0,"pt":1,"it":1,"b":"AQ=="}]}"#;
+    let lock = r#"{"consumerGroup":"live-1","clientId":"c","mqSet":[]}"#;
+    let lite = r#"{"subscriptionSet":[{"action":"COMPLETE_ADD","clientId":"c","group":"live-1","topic":"t"}]}"#;
+    let send_back = [("offset", "0"), ("group", "live-1"), ("delayLevel", "0"), ("maxReconsumeTimes", "16")];
+    let lite_ack = [("liteTopic", "ann"), ("offset", "0"), ("extraInfo", "0 1 1 0 0 b 0 0")];
+    for (request, is_kept) in [
+        (command(BATCH_ACK_MESSAGE, &[], ack), true),
+        (command(LOCK_BATCH_MQ, &[], lock), true),
+        (command(LITE_SUBSCRIPTION_CTL, &[], lite), true),
+        (command(CONSUMER_SEND_MSG_BACK, &send_back, ""), true),
+        (command(QUERY_ASSIGNMENT, &[], r#"{"consumerGroup":"live-1","topic":"t","clientId":"c"}"#), true),
+        (with_queue(ACK_MESSAGE, &lite_ack), true),
+        (with_queue(QUERY_CONSUMER_OFFSET, &[]), true),
+        (with_queue(QUERY_CONSUMER_OFFSET, &[("setZeroIfNotFound", "false")]), false),
+        (with_queue(GET_CONSUMER_CONNECTION_LIST, &[]), false),
+        (with_queue(GET_CONSUME_STATS, &[]), false),
+    ] {
+        let (broker, code) = (&mut broker(), request.code);
+        join_and_leave(broker, "live-1");
+        sweep(broker, SWEEPS_UNTIL_EXPIRY - 1);
+        broker.send(request);
+        sweep(broker, SWEEPS_UNTIL_EXPIRY - 1);
+        assert_eq!(exists(broker, "live-1"), is_kept, "request {code}");
+    }
 }
 
 #[test]

@@ -36,7 +36,7 @@ use crate::handlers::ha::slave_sync::restore::restore_entries;
 use crate::handlers::offsets::deferred_queries::{
     must_defer_query, process_deferred_resets, reject_expired_queries, take_answerable_queries,
 };
-use crate::handlers::offsets::{max_offset, min_offset, query_consumer_offset, queue_ends, update_consumer_offset};
+use crate::handlers::offsets::{max_offset, min_offset, queue_ends, update_consumer_offset};
 use crate::handlers::scheduled::timer::recall::recall;
 use crate::handlers::send::reply::serve_other_broker;
 use crate::handlers::{lite, transactions};
@@ -169,7 +169,7 @@ impl Core {
             | own::READ_ARCHIVE => {
                 return Ok(decode_query(context, command)?.into());
             }
-            request::QUERY_CONSUMER_OFFSET => query_consumer_offset(self.consumer_view(), client, command),
+            request::QUERY_CONSUMER_OFFSET => return self.query_offset(to, client, command),
             request::UPDATE_CONSUMER_OFFSET => {
                 update_consumer_offset(metadata, consumer_state, context, client, command)
             }

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use mqcontainer_protocol::ids::QueueOffset;
+use mqcontainer_protocol::topic_name;
 use mqcontainer_store::QueueRange;
 
 use super::inflight::{Checkpoint, CheckpointKey, Cursor, GroupQueue, Lease, order_info};
@@ -21,6 +22,15 @@ use crate::tables::offsets::TopicGroup;
 use crate::tables::offsets::start::{QueueHistory, Start};
 
 impl PopService {
+    /// Returns whether a pop that asks for the end must wait until the engine has found where its expiring group starts.
+    pub(super) fn awaits_start(&self, queue: &GroupQueue, cx: &Context<'_>) -> bool {
+        let TopicGroup { topic, group } = &queue.topic_group;
+        is_expiring(&cx.broker.config, group)
+            && !topic_name::is_retry(topic)
+            && self.leases.cursor(queue).is_none()
+            && cx.offsets.committed(&queue.topic_group, queue.id).is_none_or(|offset| offset.0 < 0)
+    }
+
     /// Ensures that a group has a cursor that is within the queue's `range` and consistent with its committed offset.
     /// `from_oldest` makes a new group start at the queue's min offset.
     pub(crate) fn ensure_cursor(
@@ -42,13 +52,7 @@ impl PopService {
         }
         if self.leases.cursor(queue).is_none() {
             let accepts_offer = cx.broker.config.pop.begins_with_recent;
-            let skips_history = is_expiring(&cx.broker.config, &topic_group.group)
-                && !cx.added_queues.awaits_groups(&topic_group.topic, *id);
-            let requested = match (from_oldest, skips_history) {
-                (true, _) => Start::First,
-                (false, true) => Start::NextMessage,
-                (false, false) => Start::LastMessage { accepts_offer },
-            };
+            let requested = if from_oldest { Start::First } else { Start::LastMessage { accepts_offer } };
             let cursor = self.leases.cursor_mut(queue);
             cursor.committed = committed;
             cursor.next = committed

@@ -67,7 +67,6 @@ use crate::tables::filter::groups::GroupFilters;
 use crate::tables::filter::sql::FilterCache;
 use crate::tables::metadata::Metadata;
 use crate::tables::metrics::stats::Stats;
-use crate::tables::offsets::added_queues::AddedQueues;
 use crate::tables::offsets::{ConsumerOffsets, TopicGroup};
 use crate::tables::rate::Throttles;
 use inflight::{CheckpointId, GroupQueue, Lease, LeaseTable, order_info};
@@ -184,7 +183,6 @@ pub(crate) struct Context<'a> {
     pub(crate) broker: &'a BrokerContext,
     pub(crate) metadata: &'a mut Metadata,
     pub(crate) offsets: &'a mut ConsumerOffsets,
-    pub(crate) added_queues: &'a AddedQueues,
     pub(crate) filters: &'a mut FilterCache,
     pub(crate) group_filters: &'a mut GroupFilters,
     pub(crate) throttles: &'a mut Throttles,

@@ -247,6 +247,10 @@ impl PopService {
             }
         }
         if let Some(from_oldest) = start_positions.starts_at_oldest(queue.id, is_retry) {
+            if !from_oldest && self.awaits_start(queue, cx) {
+                self.unstarted.insert(topic_group.clone());
+                return None;
+            }
             self.ensure_cursor(queue, range, from_oldest, cx);
         }
         let Some(cursor) = self.leases.cursor(queue) else {

@@ -60,6 +60,8 @@ pub(crate) struct PopService {
     /// Connections that are not reading their responses, each with the groups and topics whose polls were skipped
     /// because of that.
     pub congested_connections: BTreeMap<ConnectionId, BTreeSet<TopicGroup>>,
+    /// The expiring groups whose pops have found no offset in a topic during this turn.
+    pub unstarted: BTreeSet<TopicGroup>,
     pub revive_log: ReviveLogReader,
     pub write_buffer: ReviveWriteBuffer,
     pub offset_commits: OffsetCommits,
@@ -89,6 +91,7 @@ impl PopService {
             leases: LeaseTable::default(),
             polls: Polls::default(),
             congested_connections: BTreeMap::new(),
+            unstarted: BTreeSet::new(),
             revive_log: ReviveLogReader::new(cx.broker),
             write_buffer: ReviveWriteBuffer::default(),
             offset_commits: OffsetCommits::default(),
@@ -293,8 +296,13 @@ impl PopState {
         }
     }
 
-    /// Resumes the polls that wait for the credit of their group.
-    pub(crate) fn on_credit_granted(&mut self, topic_group: &TopicGroup) {
+    /// Returns the expiring groups whose pops have found no offset in a topic.
+    pub(crate) fn take_unstarted(&mut self) -> BTreeSet<TopicGroup> {
+        self.service.as_mut().map(|service| std::mem::take(&mut service.unstarted)).unwrap_or_default()
+    }
+
+    /// Resumes the polls that wait for the credit or the first offsets of their group.
+    pub(crate) fn wake_polls(&mut self, topic_group: &TopicGroup) {
         if let Some(service) = &mut self.service {
             service.polls.wake(topic_group);
         }

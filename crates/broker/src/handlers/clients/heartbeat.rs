@@ -11,6 +11,7 @@ use mqcontainer_protocol::body::heartbeat::ConsumeFromWhere;
 use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::client::HeartbeatResponse;
+use mqcontainer_protocol::ids::millis;
 use mqcontainer_protocol::{forwarded, sys_flag};
 
 use super::unregister_client;
@@ -117,8 +118,8 @@ fn register(
     let is_replay = forwarded::is_replay(command) && clients.consumers.is_relayed(client.connection);
     for group_heartbeat in heartbeat.consumer_groups {
         let Some(group) = prepare_group(metadata, clients, context, &group_heartbeat, is_replay) else { continue };
-        // A notification would make the client query its offsets before the other brokers have its heartbeat, and they
-        // would offer it the whole history. A starting client rebalances by itself after its heartbeats.
+        // A notification would make the client query its offsets before the other brokers have its heartbeat. Java's,
+        // and those that cannot ask this one, would offer it the whole history. A starting client rebalances anyway.
         let is_first_with_start_time = group_heartbeat.data.consume_from_where
             == ConsumeFromWhere::ConsumeFromTimestamp
             && clients.consumers.last_known(&group).is_none();
@@ -154,7 +155,13 @@ fn prepare_group(
     let (group, settings) = metadata.get_or_create_group(context, name).ok()?;
     create_retry_topic(metadata, context, &group, settings.retry_queue_nums, heartbeat);
     if is_expiring(&context.config, &group) {
-        clients.idle_groups.on_heartbeat(&group, context.time.steady);
+        clients.idle_groups.on_heartbeat(&group, context.time);
+        if let Some(start) = clients.idle_groups.start_mut(&group) {
+            let idle_millis = millis(context.config.expiring_groups.idle_timeout);
+            for subscription in heartbeat.subscriptions.iter().flat_map(|list| list.by_topic.values()) {
+                start.on_subscription(subscription.sub_version, context.time, idle_millis);
+            }
+        }
     }
     Some(group)
 }

@@ -1,18 +1,14 @@
 //! Gives the groups that consume a topic an offset in each queue that is added to it, so that they skip nothing there.
 
 use std::ops::Range;
-use std::sync::Arc;
 
-use mqcontainer_protocol::body::heartbeat::MessageModel;
 use mqcontainer_protocol::ids::QueueId;
 use mqcontainer_protocol::topic_name;
 
 use crate::basics::context::BrokerContext;
 use crate::features::pull::consumer_state::ConsumerState;
 use crate::messages::action::Action;
-use crate::tables::clients::Clients;
 use crate::tables::metadata::Metadata;
-use crate::tables::metadata::groups::is_expiring;
 use crate::tables::metadata::topics::NewQueues;
 use crate::tables::offsets::ConsumerOffsets;
 use crate::tables::offsets::added_queues::ConsumersElsewhere;
@@ -21,7 +17,6 @@ use crate::tables::offsets::added_queues::ConsumersElsewhere;
 pub(crate) fn start_groups(
     metadata: &mut Metadata,
     consumer_state: &mut ConsumerState,
-    clients: &Clients,
     context: &BrokerContext,
     actions: &mut Vec<Action>,
 ) {
@@ -31,26 +26,12 @@ pub(crate) fn start_groups(
         if context.is_slave() || topic_name::is_retry(&topic) {
             continue;
         }
-        let waiting = expiring_subscribers(clients, context, &topic);
-        for group in offsets.groups_of(&topic).cloned().chain(waiting).collect::<Vec<_>>() {
+        for group in offsets.groups_of(&topic).cloned().collect::<Vec<_>>() {
             start_at_first(offsets, context, &topic, &group, ids.clone());
         }
         added_queues.add(topic, ids);
     }
     actions.extend(added_queues.begin_search().map(|topics| Action::FindConsumersElsewhere { topics }));
-}
-
-/// Returns the expiring groups whose consumers wait for a topic, and would otherwise start at its end.
-fn expiring_subscribers(clients: &Clients, context: &BrokerContext, topic: &str) -> Vec<Arc<str>> {
-    if context.config.expiring_groups.prefixes.is_empty() {
-        return Vec::new();
-    }
-    let waiting = clients.consumers.iter().filter(|(name, group)| {
-        is_expiring(&context.config, name)
-            && group.message_model == MessageModel::Clustering
-            && group.subscribes_to(topic)
-    });
-    waiting.map(|(name, _)| Arc::clone(name)).collect()
 }
 
 /// Starts the groups of other brokers in the new queues. A late result may name a group that is newer than a queue and has

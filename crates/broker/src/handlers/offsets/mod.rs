@@ -7,19 +7,24 @@ pub(crate) mod reset;
 
 use mqcontainer_env::Computation;
 use mqcontainer_protocol::body::condition::Lack;
+use mqcontainer_protocol::body::heartbeat::ConsumeFromWhere;
 use mqcontainer_protocol::body::queue_ends::{AFTER_TOPIC_FIELD, PAGE_BYTES_FIELD, PAGE_BYTES_MAX};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::offset::{
-    MaxOffsetRequest, OffsetResponse, QueryConsumerOffsetRequest, QueueRequest, UpdateConsumerOffsetRequest,
+    Boundary, MaxOffsetRequest, OffsetResponse, QueryConsumerOffsetRequest, QueueRequest, UpdateConsumerOffsetRequest,
 };
 use mqcontainer_protocol::ids::{QueueId, QueueOffset};
+use mqcontainer_protocol::lite;
 
 use crate::basics::context::BrokerContext;
 use crate::basics::error::Error;
 use crate::basics::request::{Client, ok, ok_json};
+use crate::features::admin::query_message::Query;
 use crate::features::pull::consumer_state::ConsumerState;
 use crate::handlers::ha::condition::incomplete_error;
 use crate::handlers::offsets::progress::ConsumerView;
+use crate::messages::outcome::Outcome;
+use crate::tables::clients::Clients;
 use crate::tables::metadata::Metadata;
 use crate::tables::metadata::groups::is_expiring;
 use crate::tables::offsets::TopicGroup;
@@ -33,34 +38,63 @@ use crate::tables::offsets::{ConsumerOffsets, TOPIC_GROUPS_MAX};
 /// A queue that has never held a message yields 0 here, whereas Java returns QUERY_NOT_FOUND. With Java's response, a
 /// client with CONSUME_FROM_LAST_OFFSET goes on to query the max offset, and skips any message that arrives between its
 /// two requests.
+///
+/// Returns `None` if the answer depends on what the other brokers know of the group (`engine/group_starts/`).
 pub(crate) fn query_consumer_offset(
     ConsumerView { metadata, clients, offsets, added_queues, context, .. }: ConsumerView<'_>,
     client: &Client,
     command: &Command,
-) -> Result<Command, Error> {
+) -> Result<Option<Outcome>, Error> {
     let header = QueryConsumerOffsetRequest::decode(&command.ext)?;
-    if let Some(offset) = offsets.get(header.topic, header.consumer_group, header.queue_id) {
-        return Ok(offset_response(offset));
+    let (group, topic, queue) = (header.consumer_group, header.topic, header.queue_id);
+    if let Some(offset) = offsets.get(topic, group, queue) {
+        return Ok(Some(offset_response(offset).into()));
     }
     if header.set_zero_if_not_found == Some(false) {
         return Err(not_found("Not found, do not set to zero, maybe this group boot first"));
     }
-    if context.view.awaits_old_message(header.topic, header.queue_id, QueueOffset(0)) {
+    if context.view.awaits_old_message(topic, queue, QueueOffset(0)) {
         return Err(incomplete_error(Lack::OldMessages));
     }
-    let exists = context.view.queue_range(header.topic, header.queue_id).max.0 > 0
-        || is_readable_queue(metadata, header.topic, header.queue_id);
-    let history = QueueHistory::of(&context.view, header.topic, header.queue_id);
-    let skips_history = is_expiring(&context.config, header.consumer_group)
-        || clients.consumers.get(header.consumer_group).is_some_and(|it| it.starts_at_time(client.connection));
-    let offer = match skips_history && !added_queues.awaits_groups(header.topic, header.queue_id) {
-        true => history.offer_without_history(),
-        false => history.offer(),
+    let exists = context.view.queue_range(topic, queue).max.0 > 0 || is_readable_queue(metadata, topic, queue);
+    let history = QueueHistory::of(&context.view, topic, queue);
+    let mut offer = history.offer();
+    let offer_for_time = if added_queues.awaits_groups(topic, queue) { offer } else { history.offer_without_history() };
+    let skips_history = is_expiring(&context.config, group)
+        && history.offer_without_history().is_none()
+        && lite::split(topic).is_none();
+    if skips_history || offer != offer_for_time {
+        match requested_start(clients, context, client, group) {
+            None => return Ok(None),
+            Some(ConsumeFromWhere::ConsumeFromTimestamp) => offer = offer_for_time,
+            Some(from) if skips_history && from != ConsumeFromWhere::ConsumeFromFirstOffset => {
+                let search = |time| Query::OffsetByTime { topic: topic.into(), queue, time, boundary: Boundary::Lower };
+                return Ok(clients.start_time(context, group).map(search).map(Outcome::Query));
+            }
+            Some(_) => {}
+        }
+    }
+    match offer.filter(|_| exists) {
+        Some(offset) => Ok(Some(offset_response(offset).into())),
+        None => Err(not_found("Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first")),
+    }
+}
+
+/// Returns where a client asks to start, or `None` if its group has no member here and the other brokers must be asked.
+fn requested_start(
+    clients: &Clients,
+    context: &BrokerContext,
+    client: &Client,
+    group: &str,
+) -> Option<ConsumeFromWhere> {
+    let Some(members) = clients.consumers.get(group) else {
+        return clients.start_surveys.requested_start(group, context.time.steady);
     };
-    offer
-        .filter(|_| exists)
-        .map(offset_response)
-        .ok_or_else(|| not_found("Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first"))
+    Some(match members.consume_from_where {
+        _ if members.starts_at_time(client.connection) => ConsumeFromWhere::ConsumeFromTimestamp,
+        ConsumeFromWhere::ConsumeFromTimestamp => ConsumeFromWhere::default(),
+        from => from,
+    })
 }
 
 /// Returns whether the queue is one of the topic's read queues, even if it has never held a message.

@@ -56,20 +56,10 @@ impl PopHandler<'_> {
     /// Returns the POP state and, separately, the context that its methods take.
     fn split<'a>(&'a mut self, actions: &'a mut Vec<Action>) -> (&'a mut PopState, Context<'a>) {
         let PopHandler { pop, metadata, consumer_state, stats, context, .. } = self;
-        let ConsumerState { offsets, added_queues, filters, group_filters, throttles, .. } = consumer_state;
+        let ConsumerState { offsets, filters, group_filters, throttles, .. } = consumer_state;
         (
             pop,
-            Context {
-                broker: context,
-                metadata,
-                offsets,
-                added_queues,
-                filters,
-                group_filters,
-                throttles,
-                stats,
-                effects: actions,
-            },
+            Context { broker: context, metadata, offsets, filters, group_filters, throttles, stats, effects: actions },
         )
     }
 
@@ -169,19 +159,9 @@ impl PopHandler<'_> {
             service.retry_transfers.stage = Stage::Idle;
             return;
         }
-        let ConsumerState { offsets, added_queues, filters, group_filters, throttles, pending_pulls, .. } =
-            consumer_state;
-        let cx = Context {
-            broker: context,
-            metadata,
-            offsets,
-            added_queues,
-            filters,
-            group_filters,
-            throttles,
-            stats,
-            effects: actions,
-        };
+        let ConsumerState { offsets, filters, group_filters, throttles, pending_pulls, .. } = consumer_state;
+        let cx =
+            Context { broker: context, metadata, offsets, filters, group_filters, throttles, stats, effects: actions };
         retry_transfer::Transfer { service, consumers, pending_pulls, cx }.advance();
     }
 

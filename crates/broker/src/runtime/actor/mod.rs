@@ -30,6 +30,7 @@ mod registration;
 mod relay;
 mod replication;
 mod shutdown;
+mod start_survey;
 mod time_slice;
 
 use std::collections::VecDeque;

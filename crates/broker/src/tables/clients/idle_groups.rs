@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use mqcontainer_protocol::ids::Moment;
+use mqcontainer_protocol::ids::{Moment, Now};
 
+use super::group_starts::GroupStart;
 use super::registry::GROUPS_MAX;
 
 const SWEEP_INTERVAL_MILLIS: i64 = 10_000;
@@ -32,6 +33,8 @@ struct Activity {
     polls_until: Moment,
     idle_since: Option<Moment>,
     next_survey: Moment,
+    /// Set by the group's first request.
+    start: Option<GroupStart>,
 }
 
 /// The activity of the expiring groups. The parameter `idle_millis` is always `groups.idle_timeout`.
@@ -53,26 +56,33 @@ pub(crate) struct IdleGroups {
 }
 
 impl IdleGroups {
-    /// Notes a consumer's request, which the broker may hold until `until`.
-    pub(crate) fn on_request(&mut self, group: &str, until: Moment) {
+    /// Notes a consumer's request, which the broker may hold for `hold_millis`.
+    pub(crate) fn on_request(&mut self, group: &str, now: Now, hold_millis: i64) {
+        let polls_until = now.steady.plus(hold_millis);
         if let Some(activity) = self.groups.get_mut(group) {
-            activity.polls_until = activity.polls_until.max(until);
+            activity.polls_until = activity.polls_until.max(polls_until);
             activity.idle_since = None;
+            activity.start.get_or_insert(GroupStart::new(now));
         } else if self.groups.len() < GROUPS_MAX {
             // Beyond the limit, the next sweep adds the group if it exists.
-            self.groups.insert(group.into(), Activity { polls_until: until, ..Activity::default() });
+            let start = Some(GroupStart::new(now));
+            self.groups.insert(group.into(), Activity { polls_until, start, ..Activity::default() });
         }
     }
 
-    pub(crate) fn on_heartbeat(&mut self, group: &Arc<str>, now: Moment) {
-        self.on_request(group, now);
+    pub(crate) fn on_heartbeat(&mut self, group: &Arc<str>, now: Now) {
+        self.on_request(group, now, 0);
         if self.joined.len() < GROUPS_MAX {
             self.joined.insert(Arc::clone(group));
         }
     }
 
-    pub(crate) fn has_joined_groups(&self) -> bool {
-        !self.joined.is_empty()
+    pub(super) fn start(&self, group: &str) -> Option<GroupStart> {
+        self.groups.get(group)?.start
+    }
+
+    pub(crate) fn start_mut(&mut self, group: &str) -> Option<&mut GroupStart> {
+        self.groups.get_mut(group)?.start.as_mut()
     }
 
     pub(crate) fn take_joined_groups(&mut self) -> BTreeSet<Arc<str>> {

@@ -5,12 +5,14 @@
 //! offsets, delay levels, the broker's role or waiting responses; only `handlers/clients/` uses those.
 
 pub(crate) mod client_ids;
+pub(crate) mod group_starts;
 pub mod heartbeat;
 pub(crate) mod idle_groups;
 pub(crate) mod lock_quorum;
 pub(crate) mod locks;
 pub(crate) mod notifier;
 pub mod registry;
+pub(crate) mod start_surveys;
 pub(crate) mod subscriptions;
 #[cfg(test)]
 mod tests;
@@ -21,12 +23,14 @@ use mqcontainer_protocol::ids::Moment;
 use mqcontainer_remoting::ConnectionId;
 
 use crate::basics::request::RequestId;
+use group_starts::GroupStarts;
 use heartbeat::DeferredClientRequests;
 use idle_groups::IdleGroups;
 use lock_quorum::LockVotes;
 use locks::Locks;
 use notifier::ChangeNotifier;
 use registry::{Consumers, Producers};
+use start_surveys::StartSurveys;
 
 /// Producers, consumers and their locks.
 #[derive(Debug, Default)]
@@ -37,6 +41,10 @@ pub(crate) struct Clients {
     pub(crate) consumers: Consumers,
     /// How long each expiring group has been without consumers.
     pub(crate) idle_groups: IdleGroups,
+    /// The expiring groups that wait for their first offsets.
+    pub(crate) starts: GroupStarts,
+    /// The groups about whose start the other brokers are asked.
+    pub(crate) start_surveys: StartSurveys,
     /// The schedule for notifying consumers that their group has changed.
     pub(crate) notifier: ChangeNotifier,
     /// For each connection whose heartbeat is being decoded outside the actor, the later HEART_BEAT and

@@ -24,6 +24,7 @@ pub(crate) mod reset_order;
 pub(crate) mod reset_plan;
 pub(crate) mod rewinds;
 pub(crate) mod start;
+pub(crate) mod start_lookup;
 pub(crate) mod term_state;
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,8 @@
 //! The broker decides as long as it can offer the whole queue from the commit log: the group then starts at offset 0,
 //! because the queue may be newer than the group. Otherwise the group starts where its client asks. `added_queues.rs`
 //! gives the groups of a topic an offset in each new queue, so that they do not depend on this rule for long. From then
-//! on, a group that expires or asks for a time gets no offer that would replay a topic's history.
+//! on, a group that asks for a time gets no offer that would replay a topic's history. An expiring group gets its offsets
+//! from `engine/group_starts/` before it reads.
 
 use mqcontainer_protocol::ids::{QueueId, QueueOffset};
 use mqcontainer_protocol::topic_name;
@@ -16,7 +17,7 @@ pub(crate) enum Start {
     First,
     /// The end of the queue, unless the broker offers an offset.
     End,
-    /// The end of the queue, even if the broker has all of it. Expiring groups start there.
+    /// The end of the queue, even if the broker has all of it. An expiring group stands there until it has offsets.
     NextMessage,
     /// The newest message, as a pop with `initMode` 1 does. `accepts_offer` is `initPopOffsetByCheckMsgInMem`.
     LastMessage { accepts_offer: bool },

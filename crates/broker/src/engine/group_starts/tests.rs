@@ -1,0 +1,188 @@
+//! Tests of where a group starts on one broker. The tests decide what the other brokers know.
+
+use std::sync::Arc;
+
+use mqcontainer_protocol::body::connection::GROUP_AGE_FIELD;
+use mqcontainer_protocol::body::heartbeat::ConsumeFromWhere;
+use mqcontainer_protocol::codes::request::*;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::record::{self, BodyCrc};
+use serde_json::json;
+
+use crate::messages::action::Action;
+use crate::messages::event::Event;
+use crate::tables::clients::start_surveys::StartElsewhere;
+use crate::testing::{TestBroker, command};
+
+const SETTINGS: &str = "groups.expiring_prefixes = ['live-']\ngroups.idle_timeout = '1m'\n";
+const IDLE_MILLIS: i64 = 60_000;
+
+/// Gives the topic `t` three messages, each of which is named after its age in seconds.
+fn with_history(mut broker: TestBroker) -> TestBroker {
+    broker.create_topic("t");
+    broker.finish_search_for_consumers("t");
+    for (body, millis) in [("100", 70_000), ("30", 25_000), ("5", 5_000)] {
+        assert_eq!(broker.produce("t", 0, body, "").code, 0);
+        broker.advance_millis(millis);
+    }
+    broker
+}
+
+fn broker() -> TestBroker {
+    with_history(TestBroker::with_config(SETTINGS))
+}
+
+fn join(broker: &mut TestBroker, group: &str, from: &str, version: i64) {
+    let subscription = json!({"topic": "t", "subString": "*", "subVersion": version});
+    let consumer = json!({"groupName": group, "consumeFromWhere": from, "subscriptionDataSet": [subscription]});
+    let heartbeat = json!({"clientID": "c", "consumerDataSet": [consumer]});
+    assert_eq!(broker.call(HEART_BEAT, &[], &heartbeat.to_string()).code, 0);
+}
+
+/// Builds a long poll that asks for the end, as those of gRPC clients do.
+fn pop_request(group: &str) -> Command {
+    let target = [("consumerGroup", group), ("topic", "t"), ("queueId", "-1"), ("maxMsgNums", "32")];
+    let times = [("initMode", "1"), ("invisibleTime", "10000"), ("pollTime", "1000"), ("bornTime", "0")];
+    command(POP_MESSAGE, &[target, times].concat(), "")
+}
+
+fn bodies(response: &Command) -> Vec<String> {
+    let body = response.body.to_bytes();
+    record::records(&body, BodyCrc::Check).map(|it| String::from_utf8_lossy(it.unwrap().body).into_owned()).collect()
+}
+
+fn pop(broker: &mut TestBroker, group: &str) -> Vec<String> {
+    let id = broker.send(pop_request(group));
+    bodies(&broker.take_response(id).unwrap())
+}
+
+fn query(group: &str) -> Command {
+    command(QUERY_CONSUMER_OFFSET, &[("consumerGroup", group), ("topic", "t"), ("queueId", "0")], "")
+}
+
+fn offset(response: &Command) -> Option<i64> {
+    response.ext.get("offset").map(|offset| offset.parse().unwrap())
+}
+
+fn offered_offset(broker: &mut TestBroker, group: &str) -> Option<i64> {
+    let id = broker.send(query(group));
+    offset(&broker.take_response(id).unwrap())
+}
+
+/// Returns the age that the broker reports to another one's survey.
+fn reported_age(broker: &mut TestBroker, group: &str) -> i64 {
+    let response = broker.call(GET_CONSUMER_CONNECTION_LIST, &[("consumerGroup", group)], "");
+    response.ext.get(GROUP_AGE_FIELD).unwrap().parse().unwrap()
+}
+
+/// Answers the only running survey, which must concern `group`.
+fn answer(broker: &mut TestBroker, group: &str, found: StartElsewhere) {
+    let surveys = broker.recorded_actions.drain(..).filter_map(|action| match action {
+        Action::SurveyStarts { groups } => Some(groups),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(surveys.flatten()), [Arc::<str>::from(group)]);
+    broker.handle_event(Event::StartsSurveyed(vec![(group.into(), found)]));
+}
+
+fn started(age_millis: i64) -> StartElsewhere {
+    StartElsewhere { age_millis, ..StartElsewhere::default() }
+}
+
+#[test]
+fn a_group_starts_when_it_did_on_another_broker_whichever_request_comes_first() {
+    let broker = &mut broker();
+    let unknown = StartElsewhere { is_incomplete: true, ..StartElsewhere::default() };
+    for (found, first) in [(started(10_000), 2), (unknown, 1), (started(200_000), 0)] {
+        broker.start_elsewhere = Some(found);
+        let [joined, popping, pulling] = ["joined", "popping", "pulling"].map(|kind| format!("live-{kind}-{first}"));
+        join(broker, &joined, "CONSUME_FROM_LAST_OFFSET", 0);
+        for group in [&joined, &pulling] {
+            assert_eq!(offered_offset(broker, group), Some(first), "{group}");
+        }
+        for group in [&joined, &popping] {
+            assert_eq!(pop(broker, group), ["100", "30", "5"][first as usize..], "{group}");
+        }
+    }
+}
+
+#[test]
+fn pops_and_queries_wait_for_the_survey_and_miss_nothing_meanwhile() {
+    let broker = &mut broker();
+    broker.start_elsewhere = None;
+    let (query, pop) = (broker.send(query("live-1")), broker.send(pop_request("live-1")));
+    broker.produce("t", 0, "new", "");
+    broker.advance_millis(500);
+    assert!(broker.take_response(query).is_none() && broker.take_response(pop).is_none());
+    answer(broker, "live-1", started(0));
+    assert_eq!(offset(&broker.take_response(query).unwrap()), Some(3));
+    assert_eq!(bodies(&broker.take_response(pop).unwrap()), ["new"]);
+}
+
+#[test]
+fn a_consumer_that_has_reached_no_broker_starts_when_it_subscribed() {
+    let broker = &mut broker();
+    let subscribed_at = broker.now.wall.0 - 10_000;
+    join(broker, "live-1", "CONSUME_FROM_LAST_OFFSET", subscribed_at);
+    assert_eq!(pop(broker, "live-1"), ["5"]);
+    broker.advance_millis(1_000);
+    assert_eq!(["live-1", "live-unknown"].map(|group| reported_age(broker, group)), [11_000, 0]);
+}
+
+#[test]
+fn a_topic_that_is_subscribed_later_starts_with_the_group() {
+    let broker = &mut broker();
+    broker.heartbeat(1, "live-1", &[]);
+    broker.produce("t", 0, "new", "");
+    broker.advance_millis(20_000);
+    assert_eq!(pop(broker, "live-1"), ["new"]);
+}
+
+#[test]
+fn a_crash_that_loses_the_first_offsets_loses_no_message_however_long_it_lasts() {
+    let mut broker = broker();
+    join(&mut broker, "live-1", "CONSUME_FROM_LAST_OFFSET", 0);
+    broker.produce("t", 0, "before the crash", "");
+    broker.now = broker.now.plus(100 * IDLE_MILLIS);
+    let broker = &mut broker.crash_and_reopen();
+    broker.produce("t", 0, "after it", "");
+    broker.advance_millis(5_000);
+    assert_eq!(reported_age(broker, "live-1"), IDLE_MILLIS, "the other brokers must doubt too");
+    assert_eq!(pop(broker, "live-1"), ["30", "5", "before the crash", "after it"]);
+    broker.advance_millis(IDLE_MILLIS);
+    assert_eq!((reported_age(broker, "live-2"), offered_offset(broker, "live-2")), (0, Some(5)));
+}
+
+#[test]
+fn a_query_that_overtakes_the_heartbeat_gets_the_same_answer() {
+    use ConsumeFromWhere::{ConsumeFromFirstOffset, ConsumeFromLastOffset, ConsumeFromTimestamp};
+    let broker = &mut broker();
+    broker.start_elsewhere = None;
+    for (group, from, expected) in [
+        ("time", Some(ConsumeFromTimestamp), None),
+        ("last", Some(ConsumeFromLastOffset), Some(0)),
+        ("memberless", None, Some(0)),
+        ("live-time", Some(ConsumeFromTimestamp), None),
+        ("live-first", Some(ConsumeFromFirstOffset), Some(0)),
+        ("live-last", Some(ConsumeFromLastOffset), Some(3)),
+    ] {
+        let id = broker.send(query(group));
+        answer(broker, group, StartElsewhere { from, ..StartElsewhere::default() });
+        assert_eq!(offset(&broker.take_response(id).unwrap()), expected, "{group}");
+    }
+    broker.advance_millis(1);
+    assert_eq!(offered_offset(broker, "time"), None, "the client's further queues need no survey");
+    let id = broker.send(query("memberless"));
+    join(broker, "memberless", "CONSUME_FROM_TIMESTAMP", 0);
+    answer(broker, "memberless", StartElsewhere::default());
+    assert_eq!(offset(&broker.take_response(id).unwrap()), None, "the heartbeat has come meanwhile");
+}
+
+#[test]
+fn a_broadcasting_group_is_not_moved_to_its_start() {
+    let broker = &mut broker();
+    let subscriptions = json!([{"topic": "t", "subString": "*"}]);
+    let consumer = json!({"groupName": "live-1", "messageModel": "BROADCASTING", "subscriptionDataSet": subscriptions});
+    broker.call(HEART_BEAT, &[], &json!({"clientID": "c", "consumerDataSet": [consumer]}).to_string());
+    assert_eq!(offered_offset(broker, "live-1"), Some(0), "all its messages count as unread");
+}
