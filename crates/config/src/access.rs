@@ -136,6 +136,16 @@ pub(super) fn check(values: &Values, diagnostics: &mut Diagnostics) {
             report(key, format!("{key} = {class}: Java plug-ins cannot be loaded; remove the key to use ACL 2.0"));
         }
     }
+    // This is no error, because the user's password may have been changed since its creation.
+    if let (Some(user), Some(inner)) = (INITIAL_USER.read(values), INNER_CREDENTIALS.read(values))
+        && authenticates
+        && user.access_key == inner.access_key
+        && user.secret_key.expose() != inner.secret_key.expose()
+    {
+        const WARNING: &str = "names the user of initAuthenticationUser with another password, so other brokers refuse \
+                               its requests, and a slave gets no topics; give both keys the user's current password";
+        diagnostics.warnings.push(&values.location(INNER_CREDENTIALS.key), INNER_CREDENTIALS.key, WARNING);
+    }
 }
 
 /// Checks the keys that turn authentication, authorization and ACL 1.0 on, and the quotas that depend on them.

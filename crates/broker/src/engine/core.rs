@@ -309,6 +309,7 @@ impl Core {
             Event::StoreFailed { reason } => self.on_store_failed(now, &reason, actions),
             Event::MetadataFetched(fetched) => self.adopt_table(now, fetched, None, actions),
             Event::MetadataCompared(fetched, diff) => self.adopt_table(now, fetched, Some(diff), actions),
+            Event::TableSyncFailure(reason) => ha.links.table_sync_failure = reason,
             Event::MasterLogStart(start) => ha.on_master_log_start(context, start),
             Event::MasterStatus(upstream_status) => ha.on_upstream_status(upstream_status),
             Event::MembersUpdated(members) => {

@@ -7,9 +7,16 @@ use mqcontainer_protocol::sys_flag::perm;
 
 use super::core::Core;
 use crate::handlers::metrics::{first_cursor, incoming_of_other_topics, outgoing_of_other_pairs, producer_connections};
+use crate::handlers::responses::send_stall;
 use crate::tables::metrics::snapshot::{Snapshot, SnapshotChunk, SnapshotCursor, TOPIC_GROUP_SERIES_MAX};
 
 impl Core {
+    /// Returns why a send would be rejected or time out, or `None` if it would be acknowledged.
+    pub(crate) fn send_refusal(&self) -> Option<&str> {
+        let refusal = self.ha.send_refusal(&self.context, self.store_failure.as_deref());
+        refusal.or(send_stall(&self.responses, &self.ha, &self.context))
+    }
+
     /// Returns the broker-wide metrics, and a cursor for fetching the per-topic and per-group metrics in chunks.
     #[must_use]
     pub(crate) fn begin_metrics_snapshot(&mut self, now: Now) -> (Snapshot, SnapshotCursor) {
@@ -19,7 +26,7 @@ impl Core {
         let mut transactions = self.transactions.counts();
         transactions.retain(|(topic, _)| topic.as_ref().is_none_or(|topic| self.metadata.topics.get(topic).is_some()));
         let limits = self.metadata.groups.limits().take(TOPIC_GROUP_SERIES_MAX);
-        let send_refusal = self.ha.send_refusal(&self.context, store_failure);
+        let send_refusal = self.send_refusal().map(str::to_owned);
         let snapshot = Snapshot {
             identity: self.context.identity.clone(),
             role: self.context.role,
@@ -31,7 +38,7 @@ impl Core {
             accepts_messages: send_refusal.is_none()
                 && perm::is_writable(i32::from(self.context.config.requests.permission)),
             fulfills_role: self.ha.fulfills_role(&self.context, store_failure),
-            send_refusal: send_refusal.map(str::to_owned),
+            send_refusal,
             disk: self.context.disk_state(),
             space_holder: self.context.view.space_holder(),
             aggregated_series_count: self.stats.aggregated_series_count(),

@@ -423,11 +423,35 @@ pub(crate) fn duplicate_response(
         Ok(durability) => durability,
         Err(error) => return error.to_response().into(),
     };
-    let is_durable = (!durability.flush || end <= context.view.flushed())
-        && (durability.replicas == 0 || end <= ha.replicated_offset(durability.replicas))
-        && (!durability.commit || responses.waiters.is_committed(end));
+    let is_durable = unmet_requirement(responses, ha, context, durability, end).is_none();
     let gate = if is_durable { ResponseGate::Immediate } else { ResponseGate::Stored { durability, end } };
     GatedResponse { response, gate }
+}
+
+/// Returns why sends time out, if they do. The log becomes durable in order, so no send can be acknowledged while a
+/// record that has already timed out is not durable. That holds whatever the links and leases suggest.
+pub(crate) fn send_stall(responses: &PendingResponses, ha: &HaState, context: &BrokerContext) -> Option<&'static str> {
+    let end = responses.waiters.timed_out_end()?;
+    unmet_requirement(responses, ha, context, ha.required_durability(context).ok()?, end)
+}
+
+/// Describes what keeps the log from having this durability up to `end`.
+fn unmet_requirement(
+    responses: &PendingResponses,
+    ha: &HaState,
+    context: &BrokerContext,
+    durability: Durability,
+    end: PhysicalOffset,
+) -> Option<&'static str> {
+    if durability.flush && end > context.view.flushed() {
+        Some("its disk does not complete writes in time")
+    } else if durability.replicas > 0 && end > ha.replicated_offset(durability.replicas)
+        || durability.commit && !responses.waiters.is_committed(end)
+    {
+        Some("too few replicas confirm them in time")
+    } else {
+        None
+    }
 }
 
 /// Returns how many slaves must have the metadata before this kind of change is acknowledged.

@@ -189,6 +189,8 @@ pub enum Event {
     MetadataFetched(FetchedTable),
     /// Like `MetadataFetched`, for a large topic or group table that has already been compared with the local one.
     MetadataCompared(FetchedTable, Differences),
+    /// Why this slave keeps failing to fetch a table from its master, or `None` if it no longer does.
+    TableSyncFailure(Option<String>),
     /// This slave learned the max offset of its master's commit log, or that the master is unreachable.
     MasterStatus(UpstreamStatus),
     /// This slave learned the min offset of its master's commit log.

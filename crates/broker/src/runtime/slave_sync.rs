@@ -195,8 +195,15 @@ impl SlaveSyncTask {
         self.actor_mailbox.send(TaskResult::Event(event)).await.ok()
     }
 
+    async fn report_failure(&self, reason: Option<String>) {
+        // Sending fails only if the actor has ended, which ends this task too.
+        drop(self.actor_mailbox.send(TaskResult::Event(Event::TableSyncFailure(reason))).await);
+    }
+
     /// Fetches the tables of one master until the actor ends. If `master` is `None`, it waits forever.
     async fn sync_tables(&self, master: Option<&str>) {
+        // A failure of the previous master says nothing about this one.
+        self.report_failure(None).await;
         let Some(master) = master else { return std::future::pending().await };
         let id = self.log.borrow().controller_mode.map_or(self.id, |state| state.id);
         let mut plan = SyncPlan::new(id, self.clock.monotonic());
@@ -253,9 +260,13 @@ impl SlaveSyncTask {
             contacts_at_failure = updated_contacts_at_failure(&response, &log, contacts_at_failure);
             let response = response.map_err(|error| error.to_string());
             let (now, items) = (self.clock.monotonic(), response.as_ref().map_or(0, estimated_entry_count));
+            let had_failure = plan.lasting_failure().is_some();
             let parse = Computation::new(items, move || (plan.on_response(now, table, response), plan));
             let outcome;
             (outcome, plan) = self.compute_pool.run(parse).await;
+            if had_failure || plan.lasting_failure().is_some() {
+                self.report_failure(plan.lasting_failure().map(str::to_owned)).await;
+            }
             match outcome {
                 Outcome::Continue => {}
                 Outcome::Fetched(fetched) => {

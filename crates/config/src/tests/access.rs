@@ -35,6 +35,24 @@ fn assert_diagnostic(text: &str, expected: &str) {
 }
 
 #[test]
+fn two_passwords_for_one_user_are_reported() {
+    let file = |user: &str, password: &str| {
+        format!(
+            "{BROKER}authenticationEnabled = true\nauthorizationEnabled = true\n\
+             initAuthenticationUser = '{{\"username\":\"root\",\"password\":\"s3cr3t-of-sixteen\"}}'\n\
+             innerClientAuthenticationCredentials = '{{\"accessKey\":\"{user}\",\"secretKey\":\"{password}\"}}'\n"
+        )
+    };
+    let is_reported = |text: String| {
+        let lines = diagnostic_lines(load(&text, &test_host()));
+        lines.iter().any(|line| line.contains("with another password") && !line.contains("s3cr3t"))
+    };
+    assert!(is_reported(file("root", "s3cr3t-of-another")));
+    assert!(!is_reported(file("root", "s3cr3t-of-sixteen")));
+    assert!(!is_reported(file("inner", "s3cr3t-of-another")));
+}
+
+#[test]
 fn a_mistyped_reference_to_a_secret_is_reported() {
     for secret in ["File:secret", "/mq/conf/tools.yml"] {
         // Only the lower-case prefix `file:` refers to a file, so each of these values would be taken as the secret

@@ -172,8 +172,12 @@ pub mod runtime_key {
     pub const STORE_FINDINGS: &str = "storeFindings";
     /// For whom the broker waits, as JSON (body/waits.rs). It is absent if it waits for nobody.
     pub const AWAITED: &str = "awaited";
-    /// Why a master rejects sends. It is empty if the master accepts them.
+    /// Why a master rejects sends or lets them time out. It is empty if the master acknowledges them.
     pub const SEND_REFUSAL: &str = "sendRefusal";
+    /// Why a slave keeps failing to fetch a table from its master. It is absent if it does not.
+    pub const TABLE_SYNC_FAILURE: &str = "tableSyncFailure";
+    /// Present while a master passes its role to another replica.
+    pub const IS_HANDING_OVER: &str = "handingOver";
     /// Present if the broker applies its address rules to the caller of a request that a slave has forwarded.
     pub const CHECKS_FORWARDED_CALLER: &str = "checksForwardedCaller";
     /// The number of slaves that a master should have.

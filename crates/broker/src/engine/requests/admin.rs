@@ -184,7 +184,7 @@ impl Core {
         let status = runtime_info::OwnStatus {
             pending_work: self.pending_work().count(None),
             held_expiry: retention_info::held_expiry_fields(retention_sweeps, lite, metadata, context),
-            send_refusal: ha.send_refusal(context, self.store_failure.as_deref()),
+            send_refusal: self.send_refusal(),
             awaited: waits::awaited(ha, &self.transactions, context),
         };
         runtime_info::runtime_info(schedule, stats, ha, context, &status)

@@ -63,6 +63,8 @@ pub(crate) struct DurabilityWaiters<T> {
     flushed: PhysicalOffset,
     committed: PhysicalOffset,
     dispatched: PhysicalOffset,
+    /// The highest end offset of a waiter that has timed out since the last `drain`.
+    timed_out_end: Option<PhysicalOffset>,
 }
 
 impl<T> Default for DurabilityWaiters<T> {
@@ -72,6 +74,7 @@ impl<T> Default for DurabilityWaiters<T> {
             flushed: PhysicalOffset(0),
             committed: PhysicalOffset(0),
             dispatched: PhysicalOffset(0),
+            timed_out_end: None,
         }
     }
 }
@@ -173,7 +176,10 @@ impl<T> DurabilityWaiters<T> {
             };
             for waiter in std::mem::take(&mut list.queue) {
                 match timeout_of(&waiter) {
-                    Some(timeout) => timed_out.push((timeout, waiter.response)),
+                    Some(timeout) => {
+                        self.timed_out_end = self.timed_out_end.max(Some(waiter.end));
+                        timed_out.push((timeout, waiter.response));
+                    }
                     None => list.queue.push_back(waiter),
                 }
             }
@@ -181,8 +187,14 @@ impl<T> DurabilityWaiters<T> {
         timed_out
     }
 
-    /// Removes and returns all responses, when the store has failed or the broker stops.
+    /// Returns the end of the newest record whose wait has timed out.
+    pub(crate) fn timed_out_end(&self) -> Option<PhysicalOffset> {
+        self.timed_out_end
+    }
+
+    /// Removes and returns all responses, when the store has failed or the broker stops or steps down.
     pub(crate) fn drain(&mut self) -> Vec<T> {
+        self.timed_out_end = None;
         let wait_lists = std::mem::take(&mut self.wait_lists);
         wait_lists.into_values().flat_map(|list| list.queue).map(|waiter| waiter.response).collect()
     }

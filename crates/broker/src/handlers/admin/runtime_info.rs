@@ -118,6 +118,12 @@ fn add_own_keys(ha: &HaState, context: &BrokerContext, status: &OwnStatus<'_>, t
     } else if let Some(reason) = ha.describe_wait_for_longer_log(context) {
         table.insert(runtime_key::WAITS_FOR, reason);
     }
+    if let Some(reason) = ha.links.table_sync_failure.as_ref().filter(|_| context.is_slave()) {
+        table.insert(runtime_key::TABLE_SYNC_FAILURE, reason);
+    }
+    if ha.is_in_planned_handover() {
+        table.insert(runtime_key::IS_HANDING_OVER, true);
+    }
     if let Some(replica) = ha.controller_replica() {
         // A refusal is a response, and `WAITS_FOR` explains it.
         let is_reached = replica.status().controller.is_some() || replica.generation_refusal().is_some();

@@ -38,6 +38,8 @@ pub struct ReplicationLinks {
     /// Whether the master has deleted the part of the log that this slave needs next. The handshake still succeeds, so
     /// only data from a master ends this state.
     pub is_behind_retention: bool,
+    /// Why this slave keeps failing to fetch a table from its master.
+    pub table_sync_failure: Option<String>,
     /// The offset set by `mqadmin resetMasterFlushOffset`. The broker only reports it in its HA status.
     pub master_flush_offset: PhysicalOffset,
     /// The rate of bytes received from the leader.

@@ -37,6 +37,8 @@ const ATTACHED_AGE_MAX: Duration = Duration::from_millis(100);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// The longest backoff after a failure.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// A table is reported as failing after this many consecutive failures. Fewer occur in an ordinary failover.
+const REPORTED_FAILURES_MIN: u32 = 3;
 /// The number of entries per page (Java: `splitMetadataSize`).
 const PAGE_SIZE: i32 = 2_000;
 /// A fetch starts over if the table changes between two pages. After this many restarts, it fails and is retried later.
@@ -126,6 +128,8 @@ struct TableProgress {
     refetch_at: Duration,
     /// The number of consecutive failed fetches.
     failures: u32,
+    /// The reason for the last of them.
+    last_failure: String,
     /// The version that was fetched last, for tables that are fetched in pages.
     version: Option<DataVersion>,
     pages: Pages,
@@ -278,6 +282,12 @@ impl SyncPlan {
         self.progress.values().map(|progress| progress.due).min().unwrap_or_default()
     }
 
+    /// Returns the reason, if the fetches of a table keep failing.
+    pub(crate) fn lasting_failure(&self) -> Option<&str> {
+        let failing = self.progress.values().find(|progress| progress.failures >= REPORTED_FAILURES_MIN);
+        failing.map(|progress| progress.last_failure.as_str())
+    }
+
     /// Handles the master's response to a table request, or its failure.
     pub fn on_response(&mut self, now: Duration, table: Table, response: Result<Command, String>) -> Outcome {
         self.is_watch_latest = false;
@@ -300,8 +310,12 @@ impl SyncPlan {
             Err(reason) => {
                 let backoff = POLL_INTERVAL.saturating_mul(1 << progress.failures.min(8)).min(BACKOFF_MAX);
                 let is_first_failure = progress.failures == 0;
-                *progress =
-                    TableProgress { due: now + backoff, failures: progress.failures + 1, ..TableProgress::default() };
+                *progress = TableProgress {
+                    due: now + backoff,
+                    failures: progress.failures + 1,
+                    last_failure: reason.clone(),
+                    ..TableProgress::default()
+                };
                 Outcome::Failed { reason, is_first_failure }
             }
         }

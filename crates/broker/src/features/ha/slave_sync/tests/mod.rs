@@ -103,6 +103,20 @@ fn all_tables_are_fetched_at_first_then_changes_every_second() {
 }
 
 #[test]
+fn a_refusal_is_reported_once_it_lasts_and_until_a_fetch_succeeds() {
+    let mut master = Master::new();
+    let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
+    let refuse =
+        |_: Command| Ok(Command { code: 16, remark: Some("wrong signature".to_owned()), ..Command::default() });
+    for (now, expected) in [(0, None), (1, None), (3, Some("code 16: wrong signature"))] {
+        fetch_due(&mut plan, now, refuse);
+        assert_eq!(plan.lasting_failure(), expected);
+    }
+    fetch_due(&mut plan, 10, |request| Ok(master.respond(request)));
+    assert_eq!(plan.lasting_failure(), None);
+}
+
+#[test]
 fn the_master_starts_a_page_after_the_last_name_that_the_slave_received() {
     let mut master = Master::new();
     master.create_topics(0..2_500);
