@@ -3,7 +3,13 @@
 use std::path::Path;
 
 use clap::ArgMatches;
+use mqcontainer_config::Config;
 use mqcontainer_config::advice::Invocation;
+
+use super::config_file::cluster_of;
+
+/// The NameServer that a command asks if nothing names one.
+const DEFAULT_NAMESRV: &str = "127.0.0.1:9876";
 
 /// The clap ids of the options that select a cluster or say how to reach it. The password is never printed.
 const CONNECTION_OPTIONS: [&str; 6] = ["namesrv", "connection", "access_key", "tls_ca", "tls_cert", "tls_key"];
@@ -26,6 +32,18 @@ pub(super) fn of_command(matches: &ArgMatches, file: Option<&Path>) -> Invocatio
     cluster_options.extend(CONNECTION_FLAGS.into_iter().filter(is_set).map(option));
     let cluster_name = matches.try_get_one::<String>("cluster").ok().flatten().cloned();
     Invocation { cluster_options, cluster_name, file }
+}
+
+/// Returns the options with which a command finds the cluster of a server. They list all NameServers, because advice is
+/// needed most while a host is down. Addresses work on any machine, but only the file supplies credentials and TLS.
+pub(super) fn server_options(config: &Config, file: Option<String>) -> Vec<String> {
+    let cluster = cluster_of(config);
+    if let Some(file) = file.filter(|_| cluster.credentials.is_some() || cluster.tls.is_some()) {
+        return vec!["-c".to_owned(), file];
+    }
+    let listed = &config.container.namesrv_addrs;
+    let namesrv = if listed.len() > 1 { Some(listed.join(";")) } else { cluster.namesrv };
+    namesrv.filter(|namesrv| namesrv != DEFAULT_NAMESRV).map_or_else(Vec::new, |it| vec!["--namesrv".to_owned(), it])
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
-use mqcontainer_config::advice::{Advice, Invocation};
+use mqcontainer_config::advice::{self, Advice, Invocation};
 use mqcontainer_config::{Errors, HostChoice};
 use mqcontainer_env::{Clock, Program, SystemClock, SystemDisk};
 use mqcontainer_observe::{build_info, catalogue, logs};
@@ -164,9 +164,7 @@ pub fn main() -> ExitCode {
     }
     let command = arguments.command.unwrap_or(Command::Run);
     match command {
-        Command::Run => {
-            Invocation::of_server(&std::env::current_dir().unwrap_or_default().join(file.path()), &SystemDisk).install()
-        }
+        Command::Run => server_invocation(file).install(),
         Command::Dev(_) | Command::Java(_) => {}
         _ => invocation::of_command(&matches, arguments.config.as_deref()).install(),
     }
@@ -199,6 +197,10 @@ pub fn main() -> ExitCode {
         Command::Java(_) if file.path.is_some() => fail(&"write -c after the command", EXIT_CONFIG),
         Command::Java(command) => run_java_command(command, log_filter),
     }
+}
+
+fn server_invocation(file: ConfigFile<'_>) -> Invocation {
+    Invocation::of_server(&std::env::current_dir().unwrap_or_default().join(file.path()), &SystemDisk)
 }
 
 /// If an unknown subcommand is the path of an existing file, replaces the error with a hint to use `-c`.
@@ -326,6 +328,10 @@ fn shell_exit_code(result: Result<commands::Outcome, commands::Error>) -> ExitCo
         Err(error @ commands::Error::Output(_)) => fail(&error, EXIT_CONFIG),
         Err(error @ commands::Error::Admin(mqcontainer_admin::Error::BrokerMissing { .. })) => {
             fail(&commands::escape(&error.to_string()), EXIT_INCOMPLETE)
+        }
+        Err(error @ commands::Error::Admin(mqcontainer_admin::Error::NoNameServer { .. })) => {
+            let text = format!("{error}. Start one, or name all of the cluster's with --namesrv or -c.");
+            fail(&commands::escape(&text), EXIT_FAILED)
         }
         Err(error) => fail(&commands::escape(&error.to_string()), EXIT_FAILED),
     };
@@ -457,6 +463,7 @@ fn run(file: ConfigFile<'_>, log_filter: Option<&str>) -> ExitCode {
     {
         return fail(&error, EXIT_CONFIG);
     }
+    advice::set_server_options(invocation::server_options(&config, server_invocation(file).file));
     build_info::log_start();
     for warning in &warnings.0 {
         tracing::warn!("{warning}");

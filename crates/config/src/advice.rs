@@ -26,7 +26,7 @@ enum Scope {
 /// The options of this process that its advice repeats.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Invocation {
-    /// The options that lead to the cluster. A server has none, because its advice is read on other machines too.
+    /// The options that lead to the cluster. A server gets them from `set_server_options`.
     pub cluster_options: Vec<String>,
     /// The value of `--cluster`, which selects one of the clusters at those NameServers.
     pub cluster_name: Option<String>,
@@ -39,6 +39,7 @@ const ONE_CLUSTER_COMMANDS: [&str; 8] = ["broker", "topic", "read", "trace", "gr
 
 static INVOCATION: OnceLock<Invocation> = OnceLock::new();
 static HOST: OnceLock<String> = OnceLock::new();
+static SERVER_OPTIONS: OnceLock<Vec<String>> = OnceLock::new();
 
 impl Invocation {
     /// Returns the invocation of a server. `file` must be absolute, because the operator has another working directory.
@@ -57,6 +58,11 @@ impl Invocation {
 /// Names the host of a cluster file for which this process acts. Only the first call counts.
 pub fn set_host(name: &str) {
     HOST.get_or_init(|| name.to_owned());
+}
+
+/// Sets the options that lead to a server's cluster, which are known once its file is loaded. Only the first call counts.
+pub fn set_server_options(options: Vec<String>) {
+    SERVER_OPTIONS.get_or_init(|| options);
 }
 
 /// A command of this program. It is displayed in double quotes.
@@ -95,6 +101,8 @@ commands! {
     Cluster end_maintenance_at(address) = "maintenance off --container {address}";
     Cluster end_maintenance_of(host) = "maintenance off --host {host}";
     Cluster end_maintenance_of_host_at(host, address) = "maintenance off --host {host} --container {address}";
+    Cluster reload_at(address) = "reload --container {address}";
+    Cluster reload_host_at(host, address) = "reload --host {host} --container {address}";
     Cluster begin_maintenance() = "maintenance on --until-restart --host HOST";
 
     Cluster show_broker(name) = "broker show {name}";
@@ -154,6 +162,7 @@ commands! {
     Nothing run_host(path, host) = "run -c {path} --host {host}";
     Nothing print_built_in() = "check --built-in";
     Nothing doctor_with_file() = "doctor -c FILE";
+    ClusterFile reload_host(host) = "reload --host {host}";
     ClusterFile restart_hosts() = "reload --all --restart";
     Nothing secure() = "secure";
     Nothing migrate_acl() = "acl migrate FILE";
@@ -170,10 +179,20 @@ impl Advice {
         quote(&self.arguments(&invocation, host))
     }
 
-    /// Adds this process's options to the command wherever a server has advised it in `text`.
+    /// Gives the command this process's options instead of the server's, wherever a server has advised it in `text`.
     #[must_use]
     pub fn complete_in(&self, text: &str) -> String {
-        text.replace(&quote(&self.arguments(&Invocation::default(), None)), &self.to_string())
+        let plain = quote(&self.arguments(&Invocation::default(), None));
+        let command = plain.trim_end_matches('"');
+        let mut parts = text.split(command);
+        let mut completed = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            completed += &match part.split_once('"') {
+                Some((options, rest)) if options.is_empty() || options.starts_with(" -") => format!("{self}{rest}"),
+                _ => format!("{command}{part}"),
+            };
+        }
+        completed
     }
 
     /// Returns the words after the program's name.
@@ -224,7 +243,8 @@ fn quote(arguments: &[String]) -> String {
 
 impl Display for Advice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let invocation = INVOCATION.get().cloned().unwrap_or_default();
+        let mut invocation = INVOCATION.get().cloned().unwrap_or_default();
+        invocation.cluster_options.extend(SERVER_OPTIONS.get().into_iter().flatten().cloned());
         f.write_str(&quote(&self.arguments(&invocation, HOST.get().map(String::as_str))))
     }
 }
@@ -245,6 +265,16 @@ mod tests {
         assert_eq!(text(Advice::end_maintenance()), r#""mqcontainer maintenance off -c '/my file' --host b""#);
         assert_eq!(text(Advice::secure()), r#""mqcontainer secure""#);
         assert_eq!(Advice::list_archives().on_other_host(Some("c")), r#""mqcontainer archive list -c FILE --host c""#);
+    }
+
+    #[test]
+    fn a_command_replaces_the_options_of_a_server() {
+        let complete = |text| Advice::resync("a", "h:1").complete_in(text);
+        let own = r#"run "mqcontainer broker resync a --replica h:1" now"#;
+        assert_eq!(complete(r#"run "mqcontainer broker resync a --replica h:1 --namesrv 'x:1;y:1'" now"#), own);
+        assert_eq!(complete(own), own);
+        let other = r#"run "mqcontainer broker resync a --replica h:12 -c f" now"#;
+        assert_eq!(complete(other), other);
     }
 
     #[test]
