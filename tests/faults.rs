@@ -23,6 +23,7 @@ mod faults {
     pub mod maintenance;
     pub mod many_connections;
     pub mod moves;
+    pub mod outage_reports;
     pub mod proxy_consumers;
     pub mod proxy_shutdown;
     pub mod queued_requests;

@@ -149,3 +149,14 @@ pub enum CallError {
         reason: String,
     },
 }
+
+impl CallError {
+    /// Returns whether the peer's machine has refused the connection. It is then reachable, and nothing listens there.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_refused(&self) -> bool {
+        // The variant has only the text, which differs in case between the operating system and `io::ErrorKind`.
+        let refused = std::io::ErrorKind::ConnectionRefused.to_string();
+        matches!(self, CallError::Connect { reason, .. } if reason.to_lowercase().contains(&refused))
+    }
+}

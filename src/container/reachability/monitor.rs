@@ -221,7 +221,8 @@ pub(super) fn outcome_of(kind: ServerKind, reply: Command) -> Outcome {
 fn log_changes(before: &Verdict, after: &Verdict) {
     match (before.standing == Standing::CutOff, after.standing == Standing::CutOff) {
         (false, true) => tracing::warn!(
-            "this host is cut off: it reaches no other host and no master, so it turns clients away; check the network"
+            "this host is cut off: it reaches no other host and no master, so it turns clients away; start the \
+             other hosts, or check the network"
         ),
         (true, false) => tracing::info!("this host is no longer cut off, and serves clients again"),
         _ => {}

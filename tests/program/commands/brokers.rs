@@ -116,7 +116,7 @@ async fn a_drain_that_misses_a_name_server_is_incomplete() -> TestResult<()> {
     shell.ok("status --wait 60s --brokers 1");
 
     Shell::new(&other.namesrv).run("broker drain a").expect(INCOMPLETE, "a registers with 2 NameServers");
-    assert!(shell.ok("status").contains("a is writable on only some NameServers"));
+    assert!(shell.run("status").expect(UNHEALTHY, "").contains("a is writable on only some NameServers"));
     other.stop().await;
     shell.run("broker drain a").expect(INCOMPLETE, "only partly made");
     shell.run(&format!("{DRAIN_AND_WAIT} 60s")).expect(FAILED, "only partly drained");

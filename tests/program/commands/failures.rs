@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use super::{FAILED, INCOMPLETE, UNHEALTHY, column, dledger_tables, numbers, one_master, start};
 use crate::support::remoting::Server;
 use crate::support::shell::Shell;
-use crate::support::{TestClient, TestResult, broker_table, free_port, until};
+use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, until};
 
 /// Registers a master `b` with the topics `t` and `u` at an address on which nothing listens, like a broker whose
 /// machine has failed.
@@ -97,6 +97,31 @@ async fn a_slave_without_its_master_serves_reads_with_a_warning_and_accepts_no_c
     shell.run("group list").expect(INCOMPLETE, "a has no master");
     shell.run("group reset g --topic t --to last --yes").expect(FAILED, "a has no master");
     shell.run("topic create u").expect(FAILED, "a has no master");
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slave_that_is_refused_its_tables_is_a_problem() -> TestResult<()> {
+    let access = r#"
+        authenticationEnabled = true
+        authorizationEnabled = true
+        initAuthenticationUser = '{"username":"admin","password":"the-right-password"}'
+        innerClientAuthenticationCredentials = '{"accessKey":"admin","secretKey":"another-password"}'
+    "#;
+    let dir = tempfile::tempdir()?;
+    let slave = format!("brokerId = 1\nbrokerRole = 'SLAVE'\nstorePathRootDir = {:?}\n", dir.path());
+    let [first, second] = [free_port(), free_port()].map(|port| broker_table("a", port) + access);
+    let running = TestContainer::start(&format!("{first}\n{second}\n{slave}")).await?;
+    let shell = Shell::new(&running.namesrv);
+    for command in ["status", "doctor"] {
+        until(command, || async {
+            let result = shell.run(&format!("{command} --access-key admin --secret-key the-right-password"));
+            result.code == UNHEALTHY
+                && result.stdout.contains("cannot fetch the topics, groups or offsets of its master")
+        })
+        .await;
+    }
     running.stop().await;
     Ok(())
 }

@@ -115,7 +115,10 @@ async fn a_broker_without_write_permission_is_not_shown_as_writable() -> TestRes
         }
         shell.json_when("topic show t", |topic| topic["brokers"][0]["is_writable"] == is_writable);
         assert_eq!(shell.ok("topic show t").contains("read-write"), is_writable);
-        assert_eq!(shell.ok("status").contains("a has no write permission"), !is_writable);
+        // No other broker could take the messages.
+        let status = shell.run("status").expect(if is_writable { 0 } else { UNHEALTHY }, "");
+        assert_eq!(status.contains("a has no write permission"), !is_writable);
+        assert_eq!(status.starts_with("Clients cannot send."), !is_writable);
     };
     shell.ok(&format!("mqadmin updateBrokerConfig -b {address} -k brokerPermission -v 4"));
     until_shown(false).await;

@@ -150,9 +150,11 @@ pub fn describe_capacity(
 ) -> Option<Finding> {
     let description = disk.and_then(describe_usage).map(|usage| format!("the disk of {replica} is {usage}"));
     Some(if disk.is_some_and(|disk| disk.rejects_sends()) {
-        Finding::problem(subject, description?)
+        Finding::problem(subject, description?).with_next_step("Add space, or lower fileReservedTime.")
     } else if let Some(reason) = send_refusal {
-        Finding::problem(subject, format!("{replica} acknowledges no messages, because {reason}"))
+        Finding::problem(subject, format!("{replica} acknowledges no messages, because {reason}")).with_next_step(
+            "Start or unblock any replica that is down or behind. Otherwise check its disk, and read its /readyz.",
+        )
     } else {
         Finding { is_disk_warning: true, ..Finding::warning(subject, description?) }
     })

@@ -6,7 +6,7 @@ use mqcontainer_config::advice::Advice;
 
 use super::{Finding, FindingKind, Health, Subject};
 use crate::brokers::host_of;
-use crate::{Broker, ForgetEffect, LostReplicas};
+use crate::{Broker, ForgetEffect, LostReplicas, natural_order};
 
 impl Health {
     /// Replaces the findings that only say that servers of a dead host are down with one finding for that host.
@@ -32,7 +32,13 @@ impl Health {
         }
         let cuts = self.cut_off_findings();
         others.retain(|finding| !cuts.contains(finding));
-        let dead_hosts = by_host.iter().map(|(host, findings)| self.dead_host(host, findings));
+        // Hosts that are certainly down share one finding, because each alone would not explain the lack of a master.
+        let (stopped, silent): (Vec<&str>, Vec<&str>) = by_host.keys().copied().partition(|host| self.is_stopped(host));
+        let groups = [stopped].into_iter().chain(silent.into_iter().map(|host| vec![host]));
+        let dead_hosts = groups.filter(|hosts| !hosts.is_empty()).map(|hosts| {
+            let findings = Vec::from_iter(hosts.iter().flat_map(|host| &by_host[*host]).copied());
+            self.dead_hosts(&hosts, &findings)
+        });
         cuts.into_iter().chain(dead_hosts).chain(others).collect()
     }
 
@@ -41,24 +47,6 @@ impl Health {
     pub fn failed_brokers(&self) -> impl Iterator<Item = &Broker> {
         let stopped = self.absent_brokers().filter(|broker| !self.is_waiting(broker));
         self.brokers.iter().filter(|state| state.is_down()).map(|state| &state.broker).chain(stopped)
-    }
-
-    /// Returns advice that names the replicas whose outage `finding` reports, if any are known.
-    #[doc(hidden)]
-    pub fn advice_for_outage(&self, finding: &Finding) -> Option<String> {
-        let Subject::BrokerName(name) = &finding.subject else { return None };
-        let place = |broker: &Broker| match self.name_of_host(broker.host()) {
-            Some(host) => format!("{} on host {host}", broker.address),
-            None => broker.address.clone(),
-        };
-        let addresses = Vec::from_iter(self.failed_brokers().filter(|it| it.name == *name).map(place));
-        let is_any_host_down = self.failed_brokers().any(|it| it.name == *name && !self.responds_on(it.host()));
-        let remedy = match is_any_host_down {
-            true => "and start it or replace its host",
-            false => "whose host responds. If it has failed to start, the log and /readyz say why and what to do",
-        };
-        (finding.is_outage && !addresses.is_empty())
-            .then(|| format!("Read the log of {name} at {}, {remedy}.", addresses.join(" and ")))
     }
 
     /// Returns whether a host is known to have a NameServer or Controller, and none of its servers responds.
@@ -91,20 +79,59 @@ impl Health {
         servers.filter(move |(address, _)| host_of(address) == host).map(|(_, responds)| responds)
     }
 
-    fn dead_host(&self, host: &str, findings: &[&Finding]) -> Finding {
-        let lost = self.controlled.iter().filter_map(|known| LostReplicas::on_host(known, host));
-        let effects = Vec::from_iter(lost.map(|lost| lost.effect));
-        let blocks_election = effects.contains(&ForgetEffect::AllowsElection);
-        let name = self.name_of_host(host);
-        if let [only] = findings
-            && name.is_none()
-            && !blocks_election
+    /// Describes one host that does not respond, or several that are certainly down.
+    fn dead_hosts(&self, hosts: &[&str], findings: &[&Finding]) -> Finding {
+        let effects_on = |host: &str| {
+            let lost = self.controlled.iter().filter_map(|known| LostReplicas::on_host(known, host));
+            Vec::from_iter(lost.map(|lost| lost.effect))
+        };
+        if let ([host], [only]) = (hosts, findings)
+            && self.name_of_host(host).is_none()
+            && !effects_on(host).contains(&ForgetEffect::AllowsElection)
             && self.hosts_behind(only).len() == 1
         {
             return (*only).clone();
         }
+        let (subject, cause, mut next_step) = self.describe_dead_hosts(hosts);
+        for host in hosts {
+            if effects_on(host).iter().any(|it| matches!(it, ForgetEffect::AllowsElection | ForgetEffect::Harmless)) {
+                let which = if hosts.len() == 1 { "it" } else { self.name_of_host(host).unwrap_or(host) };
+                next_step += &format!(" If {which} will not return, run {}.", Advice::forget_host(host));
+            }
+        }
+        let kind = findings.iter().map(|finding| finding.kind).fold(FindingKind::Warning, Ord::max);
+        let description = Vec::from_iter([cause].into_iter().chain(self.describe_effects(hosts))).join("; ");
+        let whose = if hosts.len() == 1 { "its" } else { "their" };
+        Finding::new(kind, subject, description)
+            .with_next_step(format!("{next_step} {} lists each of {whose} servers.", Advice::doctor()))
+    }
+
+    /// Returns the subject, the first clause and the first step of the finding about dead hosts.
+    fn describe_dead_hosts(&self, hosts: &[&str]) -> (Subject, String, String) {
+        let mut names = Vec::from_iter(hosts.iter().map(|&host| self.name_of_host(host).unwrap_or(host)));
+        if let ([host], [name]) = (hosts, &names[..]) {
+            let label = if host == name { (*host).to_owned() } else { format!("{name} ({host})") };
+            let step = self.advice_for_lost_link(name).filter(|_| !self.is_stopped(host));
+            return (
+                Subject::Machine((*name).to_owned()),
+                format!("the servers on host {label} are down or unreachable"),
+                step.unwrap_or_else(|| "Start or replace the host (docs/operations/disasters.md).".to_owned()),
+            );
+        }
+        names.sort_by(|a, b| natural_order(a, b));
+        let last = names.pop().unwrap_or_default();
+        let rest = if names.len() == 1 { "other" } else { "others" };
+        (
+            Subject::Cluster,
+            format!("hosts {} and {last} are down", names.join(", ")),
+            format!("Start one, and then the {rest}. If they are lost, see docs/operations/disasters.md."),
+        )
+    }
+
+    /// Returns a clause for each effect that the loss of `hosts` has on the broker names.
+    fn describe_effects(&self, hosts: &[&str]) -> Vec<String> {
         let mut names_by_effect: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        for Broker { name, .. } in self.failed_brokers().filter(|broker| broker.host() == host) {
+        for Broker { name, .. } in self.failed_brokers().filter(|broker| hosts.contains(&broker.host())) {
             // A master comes before its slaves.
             let effect = match self.brokers.iter().find(|state| state.broker.name == *name && !state.is_down()) {
                 None => "messages are unavailable on",
@@ -113,21 +140,9 @@ impl Health {
             };
             names_by_effect.entry(effect).or_default().insert(name.as_str());
         }
-        let label = name.map_or_else(|| host.to_owned(), |name| format!("{name} ({host})"));
-        let mut clauses = vec![format!("the servers on host {label} are down or unreachable")];
-        clauses.extend(
-            names_by_effect.into_iter().map(|(effect, names)| format!("{effect} {}", Vec::from_iter(names).join(", "))),
-        );
-        let kind = findings.iter().map(|finding| finding.kind).fold(FindingKind::Warning, Ord::max);
-        let mut next_step = self
-            .advice_for_lost_link(name.unwrap_or(host))
-            .unwrap_or_else(|| "Start or replace the host (docs/operations/disasters.md).".to_owned());
-        if blocks_election || effects.contains(&ForgetEffect::Harmless) {
-            next_step += &format!(" If it will not return, run {}.", Advice::forget_host(host));
-        }
-        Finding {
-            next_step: Some(format!("{next_step} {} lists each of its servers.", Advice::doctor())),
-            ..Finding::new(kind, Subject::Machine(name.unwrap_or(host).to_owned()), clauses.join("; "))
-        }
+        names_by_effect
+            .into_iter()
+            .map(|(effect, names)| format!("{effect} {}", Vec::from_iter(names).join(", ")))
+            .collect()
     }
 }

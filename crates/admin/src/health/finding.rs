@@ -76,6 +76,12 @@ impl Finding {
         }
     }
 
+    /// Adds what the operator should do.
+    #[must_use]
+    pub fn with_next_step(self, next_step: impl Into<String>) -> Finding {
+        Finding { next_step: Some(next_step.into()), ..self }
+    }
+
     /// Creates a finding that says that the subject is not healthy.
     pub fn problem(subject: impl Into<Subject>, description: impl Into<String>) -> Finding {
         Finding::new(FindingKind::Problem, subject, description)

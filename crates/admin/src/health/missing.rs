@@ -20,17 +20,29 @@ const MISSING_REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const UNKNOWN_ID: i64 = -1;
 
 impl AdminClient {
-    /// Returns the reports of those of the `unregistered` replicas that run.
-    pub(super) async fn fetch_waiting_replicas(&self, unregistered: &[&Broker]) -> Vec<BrokerReport> {
+    /// Queries replicas that are not registered.
+    pub(super) async fn fetch_absent_replicas(&self, unregistered: &[&Broker]) -> Vec<BrokerReport> {
         let admin = self.clone().with_timeout(MISSING_REPLICA_TIMEOUT);
         let queries = Vec::from_iter(unregistered.iter().map(|broker| admin.fetch_report(broker)));
-        let mut reports = concurrently(queries).await;
-        reports.retain(|report| report.config.get("brokerName") == Some(&report.broker.name));
-        reports
+        concurrently(queries).await
     }
 }
 
 impl Health {
+    /// Returns the reports of those absent replicas that run, and notes which hosts have refused the others.
+    pub(super) fn keep_running(&mut self, mut reports: Vec<BrokerReport>) -> Vec<BrokerReport> {
+        reports.iter().for_each(|report| self.note_refusal(&report.broker.address, report.runtime.as_ref().err()));
+        reports.retain(|report| report.config.get("brokerName") == Some(&report.broker.name));
+        reports
+    }
+
+    /// Returns the number of replicas that should run. A configuration may require more than are known by address.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expected_replica_count(&self) -> usize {
+        self.brokers.len() + self.missing_replicas.max(self.absent_brokers().count())
+    }
+
     /// Iterates over the replicas that should be registered, but are not.
     pub(super) fn absent_brokers(&self) -> impl Iterator<Item = &Broker> {
         self.missing_brokers.iter().chain(&self.unseen_brokers)
@@ -75,7 +87,7 @@ impl Health {
         }
     }
 
-    /// Reports the broker names that only a cluster file knows. They may be about to be added, so this is a warning.
+    /// Reports the broker names that only a cluster file knows.
     pub(super) fn add_unseen_names(&mut self, controlled: &BTreeMap<String, ReplicasInfo>) {
         let mut names: BTreeSet<String> = self.unseen_brokers.iter().map(|broker| broker.name.clone()).collect();
         for broker in self.brokers.iter().map(|state| &state.broker).chain(&self.missing_brokers) {
@@ -83,8 +95,7 @@ impl Health {
         }
         for name in names.iter().filter(|name| !controlled.contains_key(*name)) {
             let description = format!("{name} is in the cluster file, but none of its replicas is registered");
-            let warning = Finding::warning(Subject::BrokerName(name.clone()), description);
-            self.add_findings_of_name(name, vec![Finding { is_outage: true, ..warning }]);
+            self.add_findings_of_name(name, vec![Finding::outage(Subject::BrokerName(name.clone()), description)]);
         }
     }
 

@@ -13,7 +13,9 @@ mod generations;
 mod hosts;
 mod impact;
 mod missing;
+mod moves;
 mod names;
+mod outages;
 mod placement;
 mod reachability;
 mod restore;
@@ -26,6 +28,8 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod verdict;
+#[cfg(test)]
+mod verdict_tests;
 mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +48,7 @@ pub use condition::describe_lack;
 pub use drift::describe_drift;
 pub use finding::{Finding, FindingKind, Subject};
 pub use hosts::{Activity, BROKER_ADDRESSES_FIELD, HostHealth, HostState, HostedReplica};
-pub use impact::{Availability, ClientImpact};
+pub use impact::{Availability, ClientImpact, impact_of_replicas};
 use mqcontainer_config::ClusterHost;
 use mqcontainer_protocol::body::controller::ReplicasInfo;
 use mqcontainer_protocol::body::reachability::ReachabilityReport;
@@ -87,8 +91,7 @@ pub struct Health {
     findings: Vec<Finding>,
     /// The number of replicas that should exist, but are not among `brokers`.
     #[serde(skip)]
-    #[doc(hidden)]
-    pub missing_replicas: usize,
+    missing_replicas: usize,
     /// What the Controllers know about each broker name.
     #[serde(skip)]
     controlled: Vec<ReplicasInfo>,
@@ -116,6 +119,12 @@ pub struct Health {
     /// The host that has made this check, if it is cut off.
     #[serde(skip)]
     cut_off_observer: Option<String>,
+    /// The hosts that have refused a connection, which shows that the network reaches them.
+    #[serde(skip)]
+    refusing_hosts: BTreeSet<String>,
+    /// The broker names whose master is moving or has just moved.
+    #[serde(skip)]
+    moving_names: BTreeSet<String>,
     /// The addresses of the replicas that could be elected.
     #[serde(skip)]
     electable: BTreeSet<String>,
@@ -173,9 +182,17 @@ impl Health {
         selected
     }
 
+    fn add_namesrv(&mut self, address: &str, view: &Result<Membership, Error>, reference: &Membership) {
+        let brokers = view.as_ref().ok().map(|view| view.registered().count());
+        self.namesrvs.push(NameServerHealth { address: address.to_owned(), brokers });
+        self.note_refusal(address, view.as_ref().err());
+        self.add_findings(rules::check_namesrv(address, view, reference));
+    }
+
     /// Adds the brokers of one name. `reports` is sorted by broker id.
     fn add_brokers(&mut self, reports: &[BrokerReport], is_drained: Option<bool>) {
         self.brokers.extend(reports.iter().map(|report| broker_health(report, reports, &self.listings, is_drained)));
+        reports.iter().for_each(|report| self.note_refusal(&report.broker.address, report.runtime.as_ref().err()));
     }
 }
 
@@ -339,13 +356,24 @@ struct ControllersReport {
 impl AdminClient {
     /// Checks every NameServer, every registered broker and their Controllers. A broker that has stopped is no longer
     /// registered, so it is noticed only if an mqcontainer NameServer, a Controller or another replica remembers it.
+    /// While a master moves between running replicas, the check waits up to four seconds for the result.
     ///
     /// # Errors
     /// No NameServer responds.
     pub async fn health(&self) -> Result<Health, Error> {
+        let deadline = self.clock.monotonic() + placement::REGISTRATION_WAIT;
+        loop {
+            let health = self.check_health().await?;
+            if !health.has_problem_of_move() || self.clock.monotonic() >= deadline {
+                return Ok(health);
+            }
+            tokio::time::sleep(placement::REGISTRATION_POLL_INTERVAL).await;
+        }
+    }
+
+    async fn check_health(&self) -> Result<Health, Error> {
         let answers =
             concurrently(self.namesrvs().iter().map(|address| self.fetch_membership(address)).collect()).await;
-        let count_brokers = |view: &Membership| view.registered().count();
         let merged = ExtendedClusterInfo::merge(answers.iter().flatten().cloned().collect());
         let namesrv_views: Vec<_> = answers.into_iter().map(|answer| answer.map(Membership::from)).collect();
         let Some(mut membership) = merged.map(Membership::from) else {
@@ -353,19 +381,20 @@ impl AdminClient {
         };
         let mut health = Health::default();
         for (address, view) in self.namesrvs().iter().zip(&namesrv_views) {
-            health
-                .namesrvs
-                .push(NameServerHealth { address: address.clone(), brokers: view.as_ref().ok().map(count_brokers) });
-            health.add_findings(rules::check_namesrv(address, view, &membership));
+            health.add_namesrv(address, view, &membership);
         }
         let differing_views = Vec::from_iter(health.findings.iter().filter(|finding| !finding.is_outage).cloned());
         if membership.groups.is_empty() && membership.missing_replicas.is_empty() {
-            health.add_findings([Finding::problem(Subject::Cluster, "no broker is registered")]);
+            let next_step = "Start the brokers. If they run, check their namesrvAddr, and read their /readyz.";
+            health.add_findings([
+                Finding::problem(Subject::Cluster, "no broker is registered").with_next_step(next_step)
+            ]);
         }
         let reports = concurrently(membership.registered().map(|broker| self.fetch_report(broker)).collect());
         // If no replica is registered, only these can name the Controllers and the hosts.
         let unregistered = membership.replicas_of_missing_names();
-        let (reports, mut waiting) = tokio::join!(reports, self.fetch_waiting_replicas(&unregistered));
+        let (reports, absent) = tokio::join!(reports, self.fetch_absent_replicas(&unregistered));
+        let mut waiting = health.keep_running(absent);
         let all_reports = Vec::from_iter(reports.iter().chain(&waiting));
         let (listings, standby_hosts) = self.fetch_listings_and_standbys(&all_reports).await;
         health.listings = listings;
@@ -391,7 +420,8 @@ impl AdminClient {
             health.add_missing_replicas(reports, missing, replicas.get(name));
         }
         health.add_unseen_replicas(&membership.replicas_of_missing_names(), &replicas);
-        waiting.extend(self.fetch_waiting_replicas(&Vec::from_iter(health.absent_brokers())).await);
+        let absent = self.fetch_absent_replicas(&Vec::from_iter(health.absent_brokers())).await;
+        waiting.extend(health.keep_running(absent));
         health.add_waiting_replicas(&waiting);
         for reports in reports.chunk_by(|a, b| a.broker.name == b.broker.name) {
             let name = &reports[0].broker.name;
@@ -417,7 +447,9 @@ impl AdminClient {
         health.add_reachability(reports.iter().chain(&waiting).filter_map(|report| report.reachability.clone()));
         self.fetch_reachability_of_other_hosts(&mut health).await;
         health.electable = placement::electable_replicas(&reports);
+        health.moving_names = moves::moving_names(&reports);
         health.add_reachability_findings(&differing_views);
+        health.add_steps_for_outages();
         Ok(health)
     }
 
@@ -428,7 +460,7 @@ impl AdminClient {
         let unreachable = |address: &String| NameServerHealth { address: address.clone(), brokers: None };
         let mut health = Health { namesrvs: self.namesrvs().iter().map(unreachable).collect(), ..Health::default() };
         health.add_findings([
-            Finding::problem(Subject::Cluster, outage.to_string()),
+            Finding::problem(Subject::Cluster, outage.to_string()).with_next_step(rules::START_SERVER),
             Finding::not_checked(
                 Subject::Cluster,
                 "without a NameServer, brokers may be missing and their roles out of date",
@@ -443,6 +475,7 @@ impl AdminClient {
         health.add_findings(reports.iter().flat_map(store::check_store));
         health.add_findings(reports.iter().flat_map(waits::check_waits));
         health.add_findings(rules::check_processes(&reports, self.now()));
+        health.add_steps_for_outages();
         health
     }
 

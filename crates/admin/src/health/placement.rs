@@ -18,9 +18,9 @@ use crate::{AdminClient, Error, ReplicaGroup, RuntimeInfo};
 
 /// How long after an election the former master may be missing from the NameServers. It exceeds the registration's
 /// `DEMOTION_DELAY`.
-const REGISTRATION_WAIT: Duration = Duration::from_secs(4);
+pub(super) const REGISTRATION_WAIT: Duration = Duration::from_secs(4);
 
-const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl AdminClient {
     /// Queries the registered replicas of the broker names that `is_wanted` selects.
@@ -66,8 +66,7 @@ impl AdminClient {
 
 /// Returns whether a broker name has just elected a master, and lacks a replica.
 fn may_lack_former_master(reports: &[BrokerReport]) -> bool {
-    let mut ages = reports.iter().filter_map(|report| report.replica_fields().millis_since_promotion);
-    ages.any(|age| age < millis(REGISTRATION_WAIT))
+    reports.iter().any(BrokerReport::was_just_promoted)
         && reports.iter().filter_map(BrokerReport::required_replicas).any(|required| required > reports.len())
 }
 
@@ -75,6 +74,10 @@ impl BrokerReport {
     pub(super) fn replica_fields(&self) -> ReplicaFields {
         let runtime = self.runtime.as_ref().ok();
         runtime.and_then(|runtime| ReplicaFields::decode(&runtime.fields()).ok()).unwrap_or_default()
+    }
+
+    pub(super) fn was_just_promoted(&self) -> bool {
+        self.replica_fields().millis_since_promotion.is_some_and(|age| age < millis(REGISTRATION_WAIT))
     }
 
     /// Returns the numbers of the DLedger members that a key lists.

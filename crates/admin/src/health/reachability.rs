@@ -108,9 +108,11 @@ impl Health {
     }
 
     /// Notes what the host that has made this check reaches. If it is cut off, the check says nothing about the others.
+    /// It is not if all of them refuse connections: the network works, and they are down.
     #[doc(hidden)]
     pub fn add_own_reachability(&mut self, report: &ReachabilityReport) {
-        self.cut_off_observer = report.is_cut_off.then(|| report.host.clone());
+        let is_only_survivor = report.unreachable_hosts.iter().all(|host| self.is_stopped(host));
+        self.cut_off_observer = (report.is_cut_off && !is_only_survivor).then(|| report.host.clone());
     }
 
     /// Puts the hosts that are cut off first, drops the findings that they explain, and adds the failed links.

@@ -8,11 +8,12 @@ use mqcontainer_protocol::body::condition::Participation;
 use mqcontainer_protocol::body::controller::{ReplicaIdentity, ReplicasInfo};
 use mqcontainer_protocol::headers::operations::runtime_key;
 use mqcontainer_protocol::ids::Millis;
+use mqcontainer_protocol::sys_flag::perm;
 
 use super::archive::check_archive;
 use super::clock::check_held_expiry;
 use super::waits::describe_wait;
-use super::{BrokerReport, ControllersReport, Finding, Subject, capacity, cluster_files};
+use super::{BrokerReport, ControllersReport, Finding, FindingKind, Subject, capacity, cluster_files};
 use crate::brokers::host_of;
 use crate::membership::Membership;
 use crate::placement::Mode;
@@ -25,6 +26,11 @@ const CERTIFICATE_DAYS_MIN: i64 = 30;
 /// The default of `haMaxGapNotInSync`, for a master that does not show its configuration.
 const DEFAULT_GAP_BYTES_MAX: i64 = 256 << 20;
 
+/// The next step for a NameServer or Controller that does not respond.
+pub(super) const START_SERVER: &str = "Start it if it is down. Otherwise read its log, and check the network.";
+const AWAIT_SLAVES: &str = "Wait while they catch up. If they do not, their /readyz says why; check the network to the \
+                            master's haListenPort.";
+
 impl BrokerReport {
     pub(super) fn setting<T: FromStr>(&self, key: &str) -> Option<T> {
         self.config.get(key)?.parse().ok()
@@ -32,6 +38,10 @@ impl BrokerReport {
 
     pub(super) fn statistic<T: FromStr>(&self, key: &str) -> Option<T> {
         self.runtime.as_ref().ok()?.get(key)
+    }
+
+    pub(super) fn has_read_permission(&self) -> bool {
+        self.setting("brokerPermission").is_none_or(perm::is_readable)
     }
 
     /// Returns the number of replicas, including the master, that the configuration or the Controller requires.
@@ -59,7 +69,8 @@ pub(super) fn check_namesrv(
         Err(error) => Some(server_failure(address, error)),
         Ok(view) if view.groups != reference.groups => {
             let description = format!("NameServer {address} lists other brokers than the other NameServers");
-            Some(Finding::problem(Subject::Cluster, description))
+            let next_step = "If this lasts, give every broker all NameServers in namesrvAddr, and check the network.";
+            Some(Finding::problem(Subject::Cluster, description).with_next_step(next_step))
         }
         Ok(_) => None,
     }
@@ -68,7 +79,8 @@ pub(super) fn check_namesrv(
 /// Reports a failed query to the NameServer or Controller at `address`.
 fn server_failure(address: &str, error: &Error) -> Finding {
     let failed_host = matches!(error, Error::Unreachable { .. }).then(|| host_of(address).to_owned());
-    Finding { is_outage: failed_host.is_some(), failed_host, ..Finding::problem(Subject::Cluster, error.to_string()) }
+    let problem = Finding::problem(Subject::Cluster, error.to_string()).with_next_step(START_SERVER);
+    Finding { is_outage: failed_host.is_some(), failed_host, ..problem }
 }
 
 /// Checks one broker name. `reports` is sorted by broker id, `controlled` is what its Controller knows, and
@@ -97,7 +109,7 @@ pub(super) fn check_broker(report: &BrokerReport) -> Vec<Finding> {
     let mut findings = Vec::from_iter(match &report.runtime {
         Err(error) if error.is_denial() => Some(Finding::not_checked(broker, error.to_string())),
         Err(error @ Error::Unreachable { .. }) => Some(Finding::outage(broker, error.to_string())),
-        Err(error) => Some(Finding::problem(broker, error.to_string())),
+        Err(error) => Some(Finding::problem(broker, error.to_string()).with_next_step("Read its log.")),
         Ok(_) if report.config.is_empty() => Some(Finding::not_checked(
             broker,
             format!("{broker} does not show its configuration, which names its replicas"),
@@ -108,11 +120,30 @@ pub(super) fn check_broker(report: &BrokerReport) -> Vec<Finding> {
     if let Ok(runtime) = &report.runtime {
         let waits_for = runtime.0.get(runtime_key::WAITS_FOR);
         findings.extend(waits_for.map(|reason| Finding::problem(broker, describe_wait(report, reason))));
+        findings.extend(check_table_sync(report));
+        findings.extend(check_readability(report));
         findings.extend(check_held_expiry(report, runtime));
         let host = report.cluster_host.as_ref().map(|host| host.name.as_str());
         findings.extend(check_archive(broker, report, host, runtime));
     }
     findings
+}
+
+/// Checks that a slave gets its master's tables. A DLedger member has all later changes from its log.
+fn check_table_sync(report: &BrokerReport) -> Option<Finding> {
+    let reason = report.runtime.as_ref().ok()?.0.get(runtime_key::TABLE_SYNC_FAILURE)?;
+    let kind = if report.mode() == Mode::Dledger { FindingKind::Warning } else { FindingKind::Problem };
+    let description = format!("{report} cannot fetch the topics, groups or offsets of its master ({reason})");
+    let next_step = "If it is refused, give it a super user's credentials in [security] or \
+                     innerClientAuthenticationCredentials. Otherwise check the network to the master's listenPort.";
+    Some(Finding::new(kind, &report.broker, description).with_next_step(next_step))
+}
+
+fn check_readability(report: &BrokerReport) -> Option<Finding> {
+    (report.broker.is_master() && !report.has_read_permission()).then(|| {
+        Finding::warning(&report.broker, format!("{report} has no read permission, so it refuses consumers"))
+            .with_next_step("Set its brokerPermission to 6.")
+    })
 }
 
 /// Checks that producers send to the broker name of `primary`, which is its master if it has one.
@@ -197,11 +228,15 @@ fn check_replication(
     let learners_in_sync = slaves.iter().filter(is_learner).count().min(close_links);
     let in_sync = links.iter().filter(|link| link.in_sync).count() + learners_in_sync;
     if !replication.master {
-        Some(Finding::problem(broker, format!("{master} is registered as a master but acts as a slave")))
+        let problem = Finding::problem(broker, format!("{master} is registered as a master but acts as a slave"));
+        Some(problem.with_next_step("Wait for the election. If this lasts, its /readyz says what it waits for."))
     } else if in_sync < slaves.len() {
         let description = format!("only {in_sync} of the {} slaves of {} are in sync", slaves.len(), broker.name);
         let responding = slaves.iter().filter(|slave| slave.runtime.is_ok()).count();
-        Some(Finding { is_outage: in_sync >= responding, ..Finding::problem(broker, description) })
+        Some(match in_sync >= responding {
+            true => Finding::outage(broker, description),
+            false => Finding::problem(broker, description).with_next_step(AWAIT_SLAVES),
+        })
     } else {
         None
     }
@@ -212,7 +247,10 @@ fn check_replication(
 fn check_catch_up(reports: &[BrokerReport]) -> Option<Finding> {
     let (_master, slaves) = reports.split_first().filter(|(primary, _)| primary.broker.is_master())?;
     let slave = slaves.iter().find(|slave| slave.statistic(runtime_key::IS_CATCHING_UP) == Some(true))?;
-    Some(Finding::problem(&slave.broker, format!("{slave} has not caught up with its master")))
+    let next_step = "Wait for it. If it makes no progress, its /readyz says why.";
+    Some(
+        Finding::problem(&slave.broker, format!("{slave} has not caught up with its master")).with_next_step(next_step),
+    )
 }
 
 /// Checks one group of Controllers. `users` are the reports of the brokers that use them.
@@ -241,7 +279,9 @@ pub(super) fn check_controllers(controllers: &ControllersReport, users: &[&Broke
         // The others may still name a leader that has failed.
         Err(error) => Some(match controllers.unreachable.iter().find(|(_, failure)| failure == error) {
             Some((address, _)) => server_failure(address, error),
-            None => Finding::problem(Subject::Cluster, error.to_string()),
+            None => Finding::problem(Subject::Cluster, error.to_string()).with_next_step(
+                "Start any Controller that is down. The /readyz of the others says what they wait for.",
+            ),
         }),
     });
     findings

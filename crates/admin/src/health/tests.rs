@@ -14,12 +14,12 @@ use super::FindingKind::{NotChecked, Problem, Warning};
 use super::*;
 use crate::WritePermissions;
 
-fn table(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+pub(super) fn table(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
 /// Builds the report of the broker with id `id` in replica group `a`.
-fn report(id: i64, disk_used_ratio: &str) -> BrokerReport {
+pub(super) fn report(id: i64, disk_used_ratio: &str) -> BrokerReport {
     let broker = Broker { cluster: "c".into(), name: "a".into(), id, address: format!("host:{id}") };
     let runtime = Ok(RuntimeInfo(table(&[("commitLogDiskRatio", disk_used_ratio)])));
     BrokerReport {
@@ -41,14 +41,14 @@ fn report(id: i64, disk_used_ratio: &str) -> BrokerReport {
 }
 
 /// Builds a master's report. `in_sync` has one flag for each connected slave.
-fn master_report(in_sync: &[bool], config: &[(&str, &str)]) -> BrokerReport {
+pub(super) fn master_report(in_sync: &[bool], config: &[(&str, &str)]) -> BrokerReport {
     let slave = |in_sync: &bool| HaConnectionRuntimeInfo { in_sync: *in_sync, ..Default::default() };
     let ha_connection_info = in_sync.iter().map(slave).collect();
     let replication = Some(HaRuntimeInfo { master: true, ha_connection_info, ..Default::default() });
     BrokerReport { replication, config: table(&[&[("brokerPermission", "6")], config].concat()), ..report(0, "0.5") }
 }
 
-fn reporting(key: &str, value: &str, report: BrokerReport) -> BrokerReport {
+pub(super) fn reporting(key: &str, value: &str, report: BrokerReport) -> BrokerReport {
     BrokerReport { runtime: Ok(RuntimeInfo(table(&[(key, value)]))), ..report }
 }
 
@@ -60,7 +60,11 @@ fn health_of_group(reports: &[BrokerReport], replicas: Option<&ReplicasInfo>) ->
 }
 
 fn problems_of_group(reports: &[BrokerReport]) -> Vec<String> {
-    health_of_group(reports, None).problems
+    problem_descriptions(&health_of_group(reports, None))
+}
+
+fn problem_descriptions(health: &Health) -> Vec<String> {
+    health.findings_of(Problem).map(|finding| finding.description.clone()).collect()
 }
 
 #[test]
@@ -80,7 +84,10 @@ fn a_disk_that_neighbors_have_filled_is_a_warning_while_the_broker_accepts_sends
     };
     assert!(health("").problems.is_empty());
     assert_eq!(health("").warnings, ["the disk of a (host:0) is 92% full, although this broker is within its share"]);
-    assert_eq!(health("its disk is full").problems, ["a (host:0) acknowledges no messages, because its disk is full"]);
+    assert_eq!(
+        problem_descriptions(&health("its disk is full")),
+        ["a (host:0) acknowledges no messages, because its disk is full"]
+    );
 }
 
 #[test]
@@ -204,12 +211,12 @@ fn connections_near_the_limit_and_an_expiring_certificate_are_warnings() {
     assert!(warnings(0, -1).contains("has expired"));
 }
 
-fn unreachable(address: &str) -> Error {
+pub(super) fn unreachable(address: &str) -> Error {
     let source = CallError::Connect { address: address.into(), reason: "refused".into() };
     Error::Unreachable { server: address.into(), source }
 }
 
-fn name_a() -> Subject {
+pub(super) fn name_a() -> Subject {
     Subject::BrokerName("a".into())
 }
 
@@ -305,18 +312,12 @@ fn problems_after_failures_on(host: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_advice_for_an_outage_names_the_missing_replica() {
-    let health = Health { missing_brokers: vec![report(1, "0").broker], ..Health::default() };
-    assert!(health.advice_for_outage(&Finding::outage(name_a(), "down")).unwrap().contains("a at host:1,"));
-    assert_eq!(health.advice_for_outage(&Finding::problem(name_a(), "full")), None);
-}
-
-#[test]
 fn a_dead_host_is_one_problem_that_hides_no_other() {
     let dead_host = "the servers on host dead are down or unreachable; messages are unavailable on b; one or more \
                      replicas are missing from a. Start or replace the host (docs/operations/disasters.md). \
                      \"mqcontainer doctor\" lists each of its servers.";
-    let full_disk = "the disk of a (host:0) is 95% full, so it accepts no messages";
+    let full_disk =
+        "the disk of a (host:0) is 95% full, so it accepts no messages. Add space, or lower fileReservedTime.";
     assert_eq!(problems_after_failures_on("dead"), [dead_host, full_disk]);
     assert_eq!(problems_after_failures_on("host").len(), 5, "the master responds on this host");
 }

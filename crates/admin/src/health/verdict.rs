@@ -7,6 +7,8 @@ use mqcontainer_protocol::body::disk::DiskState;
 use mqcontainer_protocol::headers::operations::{ArchiveFields, ArchiveSafetyFields, runtime_key};
 
 use super::{BrokerReport, Finding, FindingKind, describe_lack, rules, store};
+use crate::Error;
+use crate::placement::Mode;
 
 /// What is wrong with one replica.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +19,9 @@ pub struct Verdict {
     pub is_behind: bool,
     pub(super) disk: Option<DiskState>,
     pub(super) rejects_sends: bool,
+    /// Whether a send needs replicas that do not respond to the caller. They may still respond to their master.
+    pub(super) needs_silent_replicas: bool,
+    pub(super) rejects_reads: bool,
     pub(super) has_unreadable_messages: bool,
 }
 
@@ -36,8 +41,28 @@ pub(super) fn judge(report: &BrokerReport, replicas: &[BrokerReport], lag_bytes:
             || lag_bytes.zip(lag_max).is_some_and(|(lag, max)| lag > max),
         disk: report.disk(),
         rejects_sends: report.rejects_sends(),
-        has_unreadable_messages: has_damaged_store || lack == Some(Lack::OldMessages) || has_unreadable_archive(report),
+        needs_silent_replicas: needs_silent_replicas(report, replicas),
+        rejects_reads: rejects_reads(report),
+        has_unreadable_messages: has_damaged_store
+            // The consumers of a configured master skip what it lacks, so none of their requests fails.
+            || lack == Some(Lack::OldMessages) && report.mode() != Mode::MasterSlave
+            || report.awaits_replicas()
+            || has_unreadable_archive(report),
     }
+}
+
+fn needs_silent_replicas(report: &BrokerReport, replicas: &[BrokerReport]) -> bool {
+    let silent = replicas.iter().filter(|it| matches!(it.runtime, Err(Error::Unreachable { .. }))).count();
+    let needed = report.replica_fields().replicas_needed.and_then(|needed| usize::try_from(needed).ok());
+    silent > 0 && needed.is_some_and(|needed| needed > replicas.len() - silent)
+}
+
+fn rejects_reads(report: &BrokerReport) -> bool {
+    let is_refused_by_role = match report.broker.is_master() {
+        true => report.condition().is_some_and(|condition| condition.has_lost_tables),
+        false => report.setting("slaveReadEnable") == Some(false),
+    };
+    is_refused_by_role || !report.has_read_permission()
 }
 
 fn has_unreadable_archive(report: &BrokerReport) -> bool {

@@ -7,6 +7,14 @@ use mqcontainer_protocol::headers::operations::runtime_key;
 use super::archive::count;
 use super::{BrokerReport, Finding, Subject};
 
+impl BrokerReport {
+    /// Returns whether the replica's consumers wait for data that a silent replica may have.
+    pub(super) fn awaits_replicas(&self) -> bool {
+        let json = self.runtime.as_ref().ok().and_then(|runtime| runtime.0.get(runtime_key::AWAITED));
+        json.and_then(|json| serde_json::from_str::<Awaited>(json).ok()).is_some_and(|it| !it.replicas.is_empty())
+    }
+}
+
 /// Describes a wait in the replica's own words, whose advice lacks the options of this command.
 pub(super) fn describe_wait(report: &BrokerReport, reason: &str) -> String {
     let broker = &report.broker;

@@ -41,10 +41,8 @@ impl Status {
     /// Returns why the cluster does not count as healthy yet.
     fn first_obstacle(&self) -> Option<String> {
         let first = |kind| self.health.findings_of(kind).next();
-        first(FindingKind::Problem)
-            .or(first(FindingKind::NotChecked))
-            .filter(|_| !self.is_healthy)
-            .map(Finding::to_string)
+        let finding = first(FindingKind::Problem).or(first(FindingKind::NotChecked));
+        (!self.is_healthy).then(|| finding.map_or_else(|| self.clients.summary.clone(), Finding::to_string))
     }
 
     fn responding_masters(&self) -> usize {
@@ -81,7 +79,7 @@ pub(super) async fn run(
         out.note(format_args!("note: {advice}"));
     }
     let mut status = status?;
-    if !status.health.problems.is_empty() {
+    if status.health.is_unhealthy() {
         out.set_failure_exit_code();
     } else if !status.is_healthy {
         out.warn_incomplete("a broker has refused this user; connect as a user with Get on the cluster");
@@ -117,15 +115,16 @@ async fn fetch_status(admin: &AdminClient, brokers_min: usize) -> Result<Status,
     health.merge_dead_hosts();
     if health.brokers.len() < brokers_min {
         let description = format!("only {} of the {brokers_min} expected brokers are registered", health.brokers.len());
-        health.add_findings([Finding::problem(Subject::Cluster, description)]);
+        let next_step = "Start the others. If they run, their /readyz says what they wait for.";
+        health.add_findings([Finding::problem(Subject::Cluster, description).with_next_step(next_step)]);
     }
-    let is_healthy = health.problems.is_empty() && health.brokers.iter().all(|broker| !broker.is_denied);
+    let is_healthy = !health.is_unhealthy() && health.brokers.iter().all(|broker| !broker.is_denied);
     Ok(Status { is_healthy, clients: health.client_impact(), containers: containers::summarize(&health), health })
 }
 
 fn print_status(status: &Status, out: &mut Output) -> Result<(), Error> {
     let health = &status.health;
-    if !health.problems.is_empty() {
+    if health.is_unhealthy() {
         out.line(format!("{}.", status.clients.summary))?;
     } else if health.not_checked.is_empty() {
         let brokers = format::count(health.brokers.len(), "broker");

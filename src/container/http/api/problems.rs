@@ -57,6 +57,11 @@ impl ProblemList {
         let health = Health::of(&findings);
         ProblemList { health, problem_count, problems: findings.into_iter().take(PROBLEMS_MAX).map(row).collect() }
     }
+
+    /// Makes the health an error whenever `status` fails on `cluster`.
+    pub(super) fn with_verdict_of(self, cluster: &mqcontainer_admin::Health) -> ProblemList {
+        if cluster.is_unhealthy() { ProblemList { health: Health::Error, ..self } } else { self }
+    }
 }
 
 #[derive(Serialize)]

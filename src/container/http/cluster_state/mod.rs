@@ -181,7 +181,8 @@ impl ClusterState {
             let entries = state.inventory.latest().map_or(0, |inventory| inventory.value.value.items);
             let reuse_time = CollectionCost { brokers: health.brokers.len(), entries }.reuse_time();
             let warnings = mqcontainer_admin::describe_drift(&drift, |kind| !kind.is_access_control());
-            state.reading(warnings, reuse_time * DRIFT_REUSE_FACTOR)
+            // The warning about a failed comparison must not outlast the outage.
+            state.reading(warnings, reuse_time * if drift.errors.is_empty() { DRIFT_REUSE_FACTOR } else { 1 })
         });
         let latest = self.drift_warnings.latest_within(FIRST_VALUE_TIMEOUT).await;
         Ok(latest.ok_or(Unavailable::Collecting)?.value.clone())
@@ -240,9 +241,11 @@ impl ClusterState {
         };
         health.fall_back_on_hosts(self.process_status.listed_hosts());
         health.add_own_reachability(&self.process_status.reachability.verdict().report);
-        let brokers =
-            health.brokers.iter().map(|state| &state.broker).chain(&health.missing_brokers).cloned().collect();
-        *self.last_seen.lock() = brokers;
+        let registered = || health.brokers.iter().map(|state| &state.broker);
+        // A master that has been replaced must not return as a second one.
+        let is_replaced = |missing: &Broker| registered().any(|it| (&it.name, it.id) == (&missing.name, missing.id));
+        let missing = health.missing_brokers.iter().filter(|missing| !is_replaced(missing));
+        *self.last_seen.lock() = registered().chain(missing).cloned().collect();
         Ok(health)
     }
 

@@ -43,8 +43,7 @@ pub(in crate::commands) fn diagnose(facts: &Facts) -> Diagnosis {
                 (Check::Health, "Run doctor where the servers are reachable, as a user with Get on the cluster.")
             }
         };
-        let outage_advice = facts.health.advice_for_outage(finding);
-        let next_step = finding.next_step.as_deref().or(outage_advice.as_deref()).unwrap_or(general_step);
+        let next_step = finding.next_step.as_deref().unwrap_or(general_step);
         report.add(check, Finding { next_step: None, ..finding.clone() }, next_step);
     }
     let is_local_cluster = facts.health.namesrvs.iter().all(|namesrv| is_local_only(&namesrv.address));

@@ -64,7 +64,8 @@ pub(super) fn rows(health: &mqcontainer_admin::Health, local: &[BrokerStatus], n
     let placed: BTreeMap<_, _> = replicas.map(|(host, replica)| (replica.broker, (host, replica))).collect();
     let missing_row = |broker: &mqcontainer_admin::Broker| BrokerRow {
         broker: broker.clone(),
-        role: if broker.is_master() { "master" } else { "slave" },
+        // Its last role may have passed to another replica.
+        role: "none",
         state: "missing",
         health: health_of(&broker.name, health),
         replica_health: Health::of_severity(placed.get(broker).and_then(|(_, replica)| replica.severity())),
@@ -83,6 +84,7 @@ pub(super) fn rows(health: &mqcontainer_admin::Health, local: &[BrokerStatus], n
         load: Load::default(),
     };
     let row = |state: &BrokerHealth| BrokerRow {
+        role: if state.broker.is_master() { "master" } else { "slave" },
         state: match state {
             BrokerHealth { is_denied: true, .. } => "denied",
             BrokerHealth { is_reachable: false, .. } => "unreachable",
@@ -105,8 +107,9 @@ pub(super) fn rows(health: &mqcontainer_admin::Health, local: &[BrokerStatus], n
         ..missing_row(&state.broker)
     };
     let is_selected = |broker: &mqcontainer_admin::Broker| name.is_none_or(|name| name == broker.name);
-    let mut rows: Vec<_> = health.brokers.iter().filter(|state| is_selected(&state.broker)).map(row).collect();
-    rows.extend(health.missing_brokers.iter().filter(|broker| is_selected(broker)).map(missing_row));
+    let selected = health.expected_brokers().filter(|state| is_selected(&state.broker));
+    let mut rows =
+        Vec::from_iter(selected.map(|state| if state.is_registered { row(state) } else { missing_row(&state.broker) }));
     rows.sort_by(|a, b| natural_order(&a.broker.name, &b.broker.name));
     rows
 }

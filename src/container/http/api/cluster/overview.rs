@@ -80,13 +80,13 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
     };
     let local: BTreeSet<String> =
         api.components.supervisor.brokers().into_iter().map(|broker| broker.endpoint).collect();
-    let all_brokers = health.brokers.iter().map(|state| &state.broker).chain(&health.missing_brokers);
+    let all_brokers = health.expected_brokers().map(|state| &state.broker);
     Ok(Overview {
         age_ms: api.now().saturating_sub(reading.collected_at).as_millis(),
         clients: health.client_impact(),
-        problems: ProblemList::new(problems, problem_count),
+        problems: ProblemList::new(problems, problem_count).with_verdict_of(health),
         not_checked,
-        brokers: health.brokers.len() + health.missing_replicas,
+        brokers: health.expected_replica_count(),
         brokers_serving: health.reachable_brokers().len(),
         remote_brokers: all_brokers.filter(|broker| !local.contains(&broker.address)).count(),
         // Only masters count, so that no replicated message counts twice.

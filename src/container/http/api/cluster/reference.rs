@@ -43,10 +43,10 @@ const BROKERS: &[(&str, &str)] = &[
     ("name", "The broker name."),
     ("id", "The registered id, which is 0 for a master in every mode."),
     ("address", "The registered address."),
-    ("role", "`master` or `slave`."),
+    ("role", "`master`, `slave`, or `none` if it is missing."),
     (
         "state",
-        "`serving`, `drained`, `unreachable`, `denied` if the broker refuses this container, or `missing` if it is no longer registered. A missing broker has its last id, address and role.",
+        "`serving`, `drained`, `unreachable`, `denied` if the broker refuses this container, or `missing` if it is not registered. A missing broker has its last address and id, or the id -1.",
     ),
     ("health", "The health of the most severe problem of the broker name, or `ok`."),
     ("replica_health", "The health of this replica alone."),

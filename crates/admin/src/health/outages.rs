@@ -1,0 +1,74 @@
+//! The next step for replicas that are down. It depends on their hosts, which are known only when a check is complete.
+
+use mqcontainer_config::advice::Advice;
+
+use super::{Activity, Health, HostHealth, HostState, HostedReplica, Subject};
+use crate::brokers::host_of;
+use crate::{Broker, Error};
+
+impl Health {
+    /// Records it if `error` shows that the machine of `address` is reachable, and that nothing listens there.
+    pub(super) fn note_refusal(&mut self, address: &str, error: Option<&Error>) {
+        if matches!(error, Some(Error::Unreachable { source, .. }) if source.is_refused()) {
+            self.refusing_hosts.insert(host_of(address).to_owned());
+        }
+    }
+
+    /// Returns whether a host, given by its name or address, has refused a connection and has no server that responds.
+    pub(super) fn is_stopped(&self, host: &str) -> bool {
+        let mut addresses = self.refusing_hosts.iter().filter(|it| *it == host || self.name_of_host(it) == Some(host));
+        addresses.any(|address| !self.responds_on(address))
+    }
+
+    /// Gives a next step to each finding that only says that replicas are down.
+    pub(super) fn add_steps_for_outages(&mut self) {
+        let mut findings = self.findings.clone();
+        let hosts = self.hosts();
+        for finding in findings.iter_mut().filter(|finding| finding.is_outage && finding.next_step.is_none()) {
+            if let Subject::BrokerName(name) = &finding.subject {
+                finding.next_step = Some(self.step_for_outage(name, &hosts));
+            }
+        }
+        self.replace_findings(findings);
+    }
+
+    fn step_for_outage(&self, name: &str, hosts: &[HostHealth<'_>]) -> String {
+        let mut steps = Vec::new();
+        for host in hosts {
+            let replicas = host.replicas.iter().filter(|replica| replica.broker.name == name);
+            steps.extend(replicas.filter_map(|replica| self.step_for_replica(replica, host)));
+        }
+        if steps.is_empty() {
+            return format!("Start the other replicas of {name}. If they run, their /readyz says what they wait for.");
+        }
+        steps.join(" ")
+    }
+
+    fn step_for_replica(&self, replica: &HostedReplica<'_>, host: &HostHealth<'_>) -> Option<String> {
+        let Broker { name, address, .. } = replica.broker;
+        let place = match host.name {
+            Some(host) => format!("on host {host} ({address})"),
+            None => format!("at {address}"),
+        };
+        let is_registered = self.brokers.iter().any(|state| state.broker == *replica.broker);
+        Some(match (replica.activity, reload_of(host)) {
+            (Activity::Master | Activity::Slave, _) => return None,
+            (Activity::Waiting, _) => format!("The replica {place} runs, and its /readyz says what it waits for."),
+            (Activity::Down, Some(reload)) if !is_registered => format!(
+                "The replica {place} does not run, but its container does: {reload} starts what its file lists, or says \
+                 why that fails."
+            ),
+            (Activity::Down, _) => format!("Read the log of {name} {place}, and start it or replace its host."),
+        })
+    }
+}
+
+/// Returns the command that reloads a host, if it runs. With the address of its admin port, that needs no file.
+fn reload_of(host: &HostHealth<'_>) -> Option<Advice> {
+    match (host.name, host.reports().find_map(|report| report.container.as_deref())) {
+        _ if !matches!(host.state, HostState::Up | HostState::Maintenance) => None,
+        (Some(name), Some(address)) => Some(Advice::reload_host_at(name, address)),
+        (Some(name), None) => Some(Advice::reload_host(name)),
+        (None, address) => address.map(Advice::reload_at),
+    }
+}
