@@ -56,11 +56,7 @@ where
 {
     let mut coverage = Coverage::default();
     let count = runner::run_seeds(SEEDS, |seed| {
-        let mut cluster = new_cluster(seed);
-        for member in 0..cluster.members.len() {
-            let config = config_with_small_files(member, &topology(&cluster, member));
-            cluster.members[member].config = Arc::new(config);
-        }
+        let mut cluster = with_defaults(new_cluster(seed), &topology);
         run(&mut cluster, SeededRng::new(seed ^ 0xDEFA_0175))?;
         coverage.add(&cluster.coverage);
         Ok(())
@@ -68,6 +64,15 @@ where
     println!("{coverage:#?}");
     let missing = Vec::from_iter(SITUATIONS.iter().filter(|name| coverage.count(name) == 0));
     assert!(count < SEEDS || missing.is_empty(), "situations that never occurred: {missing:?}");
+}
+
+/// Replaces the configuration of each member with the keys that `topology` returns.
+pub fn with_defaults<M: Mode>(mut cluster: Cluster<M>, topology: impl Fn(&Cluster<M>, usize) -> String) -> Cluster<M> {
+    for member in 0..cluster.members.len() {
+        let config = config_with_small_files(member, &topology(&cluster, member));
+        cluster.members[member].config = Arc::new(config);
+    }
+    cluster
 }
 
 fn run<M: Mode>(cluster: &mut Cluster<M>, mut rng: SeededRng) -> Result<(), String>

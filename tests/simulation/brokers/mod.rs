@@ -23,4 +23,5 @@ mod pops;
 mod timers;
 mod turn_effects;
 mod unread;
+mod verdict;
 mod wrong_clock;

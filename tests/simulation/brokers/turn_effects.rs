@@ -27,6 +27,8 @@ use super::cluster::address;
 const ACTIONS_MAX: usize = 100_000;
 const UPSTREAM_TIMEOUT_MILLIS: i64 = 10_000;
 
+type Query = Box<dyn FnOnce(&View) -> Command>;
+
 /// A file that the I/O pool is to replace, or to remove if it has no content.
 pub struct FileWrite {
     path: PathBuf,
@@ -106,6 +108,8 @@ pub struct TurnEffects {
     pub files: Vec<FileWrite>,
     pub scans: Vec<Arc<dyn Scan<Event>>>,
     pub pulls: Vec<Pull>,
+    /// The admin queries, each of which builds its response from the store.
+    pub queries: Vec<(RequestId, Query)>,
     pub calls: Vec<Call>,
     /// Whether the broker has asked for the addresses of the other replicas.
     pub finds_replicas: bool,
@@ -136,6 +140,7 @@ impl TurnEffects {
             files,
             scans,
             pulls,
+            queries: Vec::new(),
             calls,
             finds_replicas,
             upstream,
@@ -213,6 +218,9 @@ impl Host for TurnEffects {
             Action::Scan(scan) => self.scans.push(scan),
             Action::SurveyStarts { groups } => self.scans.push(Arc::new(StartSurvey(groups))),
             Action::Pull { pull } => self.pulls.push(*pull),
+            Action::Query { to, query } => {
+                self.queries.push((to, Box::new(move |view: &View| query.run(view, ReadMode::Blocking).unwrap())));
+            }
             Action::CallPeer { address, command, timeout_millis, then } => {
                 let timeout_millis = timeout_millis.cast_signed();
                 self.calls.push(Call { address: Some(address), command, timeout_millis, then });
@@ -233,7 +241,7 @@ impl Host for TurnEffects {
                 self.raft_messages.push((to, message, core.ha.dledger_member().map(|member| member.gossip())));
             }
             Action::ProbeMember { member } => self.probes.push(member),
-            // The others concern NameServers, queries and connections, which are not simulated.
+            // The others concern NameServers and connections, which are not simulated.
             _ => {}
         }
     }

@@ -323,6 +323,9 @@ impl<M: Mode> Cluster<M> {
         if bug == Some(Bug::ReportBeforeFlush) {
             running.log.acknowledgeable_end = running.log.end;
         }
+        if self.answers_reads {
+            crate::brokers::verdict::answer_reads(&self.store(member).view(), &mut effects);
+        }
         let outcome = M::before_effects(self, member, &mut effects);
         self.verify(outcome);
         let failure = effects.failure.take();

@@ -157,6 +157,8 @@ pub struct Cluster<M: Mode> {
     pub coverage: Coverage,
     /// Whether some of the producers' messages list light message queues.
     pub uses_light_queues: bool,
+    /// Whether the cluster answers pulls and admin queries itself, instead of leaving them to the mode.
+    pub answers_reads: bool,
     /// The archive of group 0, if it has one.
     pub archive: Option<GroupArchive>,
     /// The original log, in the runs with damage.
@@ -188,6 +190,7 @@ impl<M: Mode> Cluster<M> {
             bug,
             coverage: Coverage::default(),
             uses_light_queues: false,
+            answers_reads: false,
             archive: None,
             reference: None,
             queue: BTreeMap::new(),
