@@ -204,7 +204,7 @@ impl Surveyor {
         Answer { response: Response::Running(running), report: Some(report) }
     }
 
-    /// Queries Java or a release before 0.1.4, for which any record in the log counts as data.
+    /// Queries a Java broker, for which any record in the log counts as data.
     async fn query_older_replica(&self, address: &str) -> Option<Report> {
         let BrokerIdentity { cluster, name, .. } = self.config.identity.clone();
         let broker = mqcontainer_admin::Broker::new(cluster, name, 0, address.to_owned());

@@ -92,7 +92,7 @@ use shared::Shared;
 pub(crate) use tls::ContainerTls;
 
 pub use api::{Addresses, Configuration, NotReady};
-pub use error::{Error, StartError, StoreDirError};
+pub use error::{Error, StartError};
 pub(crate) use process::health::check_health;
 pub use process::host::{environment, host_env};
 pub(crate) use process::preflight::machine_warnings;

@@ -333,7 +333,7 @@ impl AdminClient {
         Ok(RuntimeInfo(info.table))
     }
 
-    /// Returns the state of the process that hosts a broker. Java and 0.1.0 brokers reject the request.
+    /// Returns the state of the process that hosts a broker. Java brokers reject the request.
     pub(super) async fn process_status(&self, broker: &Broker) -> Result<ProcessReport, Error> {
         let response = self.call(broker, command(own::GET_PROCESS_STATUS, |_| ())).await?;
         let status = ProcessStatus::decode(&response.ext).map_err(|error| malformed_response_error(broker, error))?;

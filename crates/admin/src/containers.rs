@@ -19,7 +19,7 @@ use super::{AdminClient, Error};
 
 /// What a container says about the removal of a broker.
 pub struct Removal {
-    /// The id under which clients see the broker, or `None` if the container runs Java or a release before 0.1.2.
+    /// The id under which clients see the broker, or `None` if the container runs Java.
     pub id_for_clients: Option<BrokerId>,
     /// The broker's address, or `None` if the container runs Java or a release before 0.1.5.
     pub address: Option<String>,

@@ -47,8 +47,7 @@ impl RuntimeInfo {
 }
 
 /// The end of a sentence about a broker that does not enforce the limits of groups.
-pub(super) const CANNOT_LIMIT: &str =
-    "cannot slow or pause a group, because it runs Java or mqcontainer 0.1.1 or older";
+pub(super) const CANNOT_LIMIT: &str = "cannot slow or pause a group, because it runs Java";
 
 impl AdminClient {
     /// Changes a group's limit on the masters in `scope`.

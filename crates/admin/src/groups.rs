@@ -247,7 +247,7 @@ impl AdminClient {
         let deletion = command(own::FORGET_GROUP_TOPIC, |ext| ForgetTopicRequest { group, topic }.encode(ext));
         match self.call(broker, deletion).await {
             Err(error) if error.response_code() == Some(response::REQUEST_CODE_NOT_SUPPORTED) => Err(Error::Invalid(
-                format!("{broker} cannot delete a group's offsets in one topic; that needs a mqcontainer after 0.1.4"),
+                format!("{broker} cannot delete a group's offsets in one topic; that needs mqcontainer"),
             )),
             result => result.map(|_| Applied::new(broker, Change::Deleted)),
         }

@@ -28,8 +28,8 @@ pub(super) struct IndexMatches {
     pub may_be_truncated: bool,
 }
 
-/// Returns whether a query may have failed because its matches exceed a frame. Releases up to 0.1.3 say so. Java sends the
-/// frame, which closes the connection.
+/// Returns whether a query may have failed because its matches exceed a frame. Java sends the frame, which closes the
+/// connection.
 fn may_exceed_frame(error: &Error) -> bool {
     match error {
         Error::Rejected { remark, .. } => remark.contains("exceeds the maximum frame length"),

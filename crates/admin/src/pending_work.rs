@@ -55,7 +55,7 @@ impl PendingWork {
 }
 
 impl RuntimeInfo {
-    /// Returns the pending work that the broker reports. Java and 0.1.0 brokers report none of the numbers.
+    /// Returns the pending work that the broker reports. Java brokers report none of the numbers.
     #[must_use]
     pub fn pending_work(&self) -> PendingWork {
         PendingWork::from_fields(&self.fields())

@@ -72,7 +72,7 @@ impl AdminClient {
         reported.chain(self.unreported_oldest_store_time(topic).await).min()
     }
 
-    /// Asks the Java and 0.1.0 brokers, whose statistics lack a topic's oldest message, about each of its queues.
+    /// Asks the Java brokers, whose statistics lack a topic's oldest message, about each of its queues.
     async fn unreported_oldest_store_time(&self, topic: &Topic) -> Option<Millis> {
         let parts: Vec<_> = topic.brokers.iter().filter(|part| part.retention.is_none()).collect();
         if parts.is_empty() {
@@ -116,7 +116,7 @@ impl AdminClient {
             let response = match self.call(broker, command(code, |ext| header.encode(ext))).await {
                 Err(error) if error.response_code() == Some(response::REQUEST_CODE_NOT_SUPPORTED) => {
                     return Err(Error::Invalid(format!(
-                        "{broker} cannot purge a topic or limit its retention; that needs mqcontainer 0.1.1"
+                        "{broker} cannot purge a topic or limit its retention; that needs mqcontainer"
                     )));
                 }
                 response => response?,

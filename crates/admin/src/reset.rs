@@ -78,9 +78,7 @@ impl ResetPlan {
         let expected = self.broadcast_consumers.values().copied().max().unwrap_or(0);
         let lacks_support = reported.is_none() && connected > 1;
         let problem = match reported {
-            None if lacks_support => {
-                "it runs Java or a release before 0.1.2, and may give each new offset to only one of them".to_owned()
-            }
+            None if lacks_support => "it runs Java, and may give each new offset to only one of them".to_owned(),
             Some(0) => "none is connected to it; repeat the reset while all are".to_owned(),
             _ if reported.unwrap_or(connected) < expected => {
                 format!("not all {expected} are connected to it; repeat the reset while all are")

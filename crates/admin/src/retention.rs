@@ -105,7 +105,7 @@ impl RetentionRules {
         can_be_archived: true,
     };
 
-    /// Returns `None` for a Java or 0.1.0 broker, which reports no such settings.
+    /// Returns `None` for a Java broker, which reports no such settings.
     pub(super) fn from_fields(fields: &ExtFields) -> Option<RetentionRules> {
         let RetentionSettings { log_millis, default_millis, uses_reserve_time } =
             RetentionSettings::decode(fields).ok()?;

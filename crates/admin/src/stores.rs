@@ -16,7 +16,7 @@ impl AdminClient {
         let mut verify = command(own::VERIFY_STORE, |_| ());
         verify.body = serde_json::to_vec(request).map_err(Error::invalid)?.into();
         none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, self.call_json(replica, verify).await)?
-            .ok_or_else(|| Error::invalid("it is a Java broker or older than mqcontainer 0.1.3"))
+            .ok_or_else(|| Error::invalid("it is a Java broker"))
     }
 
     /// Makes a replica stop waiting, and returns for whom it has waited. Java brokers and older releases do not wait.
@@ -28,7 +28,7 @@ impl AdminClient {
         Ok(none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, given_up)?.unwrap_or_default())
     }
 
-    /// Clears a replica's findings, and returns them. Java brokers and older releases have none.
+    /// Clears a replica's findings, and returns them. Java brokers have none.
     #[doc(hidden)]
     pub async fn clear_findings(&self, replica: &Broker) -> Result<StoreFindings, Error> {
         let cleared = self.call_json(replica, command(own::CLEAR_FINDINGS, |_| ())).await;

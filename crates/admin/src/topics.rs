@@ -69,14 +69,14 @@ pub struct TopicOnBroker {
     pub put_rate: f64,
     /// The messages that are not in the queues yet, or are in flight.
     pub pending: PendingWork,
-    /// The limits in force. Java and 0.1.0 brokers report neither this nor the next two values.
+    /// The limits in force. Java brokers report neither this nor the next two values.
     pub retention: Option<Retention>,
     /// The size of the topic's records that are in the broker's archive and have not expired.
     pub archived_bytes: Option<i64>,
     /// The store time of the oldest message, in milliseconds since the Unix epoch.
     pub oldest_stored_at: Option<i64>,
     /// The age in milliseconds at which the archived messages expire, if there are any. It exceeds that of `retention`
-    /// if the topic has lost a longer one. A 0.1.1 broker does not report it.
+    /// if the topic has lost a longer one.
     pub archived_retention_millis: Option<i64>,
     /// The queues, sorted by id.
     pub queues: Vec<QueueRange>,

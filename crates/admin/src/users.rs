@@ -436,8 +436,8 @@ impl AdminClient {
         Ok(self.apply(name, targets, &request, plan).await)
     }
 
-    /// Returns the responding masters and slaves in `scope` that cannot keep an old password of the user `name`, because
-    /// they run Java or 0.1.0.
+    /// Returns the responding masters and slaves in `scope` that cannot keep an old password of the user `name`,
+    /// because they run Java.
     ///
     /// # Errors
     /// The scope is invalid, or no broker responds.

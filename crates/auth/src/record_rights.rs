@@ -13,7 +13,7 @@ use mqcontainer_protocol::command::Command;
 use super::scope::holds_messages_of_others;
 use super::{Action, Actions, Effect, ResourceKind, ResourcePattern, User};
 
-/// The header field. Java and 0.1.0 ignore it.
+/// The header field. Java ignores it.
 pub const RECORD_RIGHTS_FIELD: &str = "recordRights";
 
 /// The maximum number of rules that a broker reads from the field. The policies of an ACL 2.0 user always fit. Names

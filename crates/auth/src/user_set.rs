@@ -14,7 +14,7 @@
 //! every real change, including a deletion, and against an earlier seed.
 //!
 //! An old password has no stamp, but belongs to the change that replaced it. Any later change of the password therefore
-//! ends it, even on a replica of 0.1.0, which does not store it. Each replica removes it when it expires.
+//! ends it. Each replica removes it when it expires.
 //!
 //! The user set keeps each user encoded, and its clones share these records. A change therefore decodes and encodes
 //! only the user that it concerns.
@@ -120,7 +120,7 @@ impl UserFields {
 
     fn merge_passwords(&mut self, password: &Stamped<Option<String>>, old: Option<OldPasswordRecord>) {
         if self.password == *password {
-            // A replica of 0.1.0 returns the same change without its old password.
+            // A replica may return the same change without its old password.
             self.old_password = self.old_password.take().max(old);
             return;
         }

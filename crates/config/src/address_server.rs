@@ -106,8 +106,8 @@ pub(super) fn of_brokers(
     checked(container, with_domain, DOMAIN, table_with(SUBGROUP).text(SUBGROUP), diagnostics)
 }
 
-/// Returns the address server that the Proxy asks for. Unlike in Java, it applies only if no NameServer is configured:
-/// 0.1.1 ignored the key, so an upgraded Proxy may name an address server that no longer exists.
+/// Returns the address server that the Proxy asks for. Unlike in Java, it applies only if no NameServer is configured,
+/// because an old file may name an address server that no longer exists.
 pub(super) fn of_proxy(
     container: &Values,
     proxy: &Values,

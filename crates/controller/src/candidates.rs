@@ -43,7 +43,7 @@ impl Election<'_> {
     }
 
     /// Returns a live member of the SyncStateSet whose last ping did not reach replica `id`. That member could not
-    /// replicate if `id` became master. Java brokers neither ping nor are pinged, and 0.1.0 brokers do not ping.
+    /// replicate if `id` became master. Java brokers neither ping nor are pinged.
     pub(super) fn member_that_cannot_reach(&self, id: i64) -> Option<i64> {
         let incarnation = self.liveness.heartbeats.get(&id)?.incarnation()?;
         let mut others = self.live_replicas().filter(|(other, _)| *other != id && self.group.in_sync.contains(other));

@@ -47,7 +47,7 @@ fn report(response: &Command, me: u32) -> Option<Report> {
     let metadata = ControllerMetadata::decode(&response.ext).ok()?;
     let mut members = metadata.peers?.split(';').filter_map(|peer| parse_member_number(peer.split_once(':')?.0));
     let has_state = metadata.leader_id.is_some() || ControllerStateFlag::decode(&response.ext).ok()?.has_state;
-    // Java and older releases do not send the flag, but a list without this member is that of an earlier group.
+    // Java does not send the flag, but a list without this member is that of an earlier group.
     Some(Report { has_held_data: has_state || !members.any(|member| member == me), ..Report::default() })
 }
 

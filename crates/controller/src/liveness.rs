@@ -62,7 +62,7 @@ pub(super) struct Heartbeat {
     pub(super) needs_slave: bool,
     /// Extra state that mqcontainer replicas report. `None` for a Java broker.
     pub(super) report: Option<ReplicaReport>,
-    /// `None` for a Java broker and for mqcontainer 0.1.0, like the two fields that follow.
+    /// `None` for a Java broker, like the two fields that follow.
     pub(super) incarnation_report: Option<IncarnationReport>,
     pub(super) known_assignment: Option<KnownAssignment>,
     /// The end of the data that the whole SyncStateSet had when this replica was last its master.

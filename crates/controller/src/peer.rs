@@ -11,7 +11,7 @@ use mqcontainer_raft::{format_marks, parse_marks};
 
 use super::error::Error;
 
-/// Header fields besides those of `PeerHeader`. Release 0.1.0 neither sends nor reads them.
+/// Header fields besides those of `PeerHeader`.
 const PROCESS_FIELD: &str = "process";
 const MARKS_FIELD: &str = "marks";
 const CONTACTS_FIELD: &str = "contacts";

@@ -114,7 +114,7 @@ impl PeerAccess {
         };
         let start_response = call(START, Vec::new()).await.map_err(|error| error.to_string())?;
         let acceptor_nonce = Nonce::try_from(&*start_response.body.to_bytes())
-            .map_err(|_| "it has other credentials, or is an older release that is not in raft.unsigned_addresses")?;
+            .map_err(|_| "it has other credentials, or has none and is not in raft.unsigned_addresses")?;
         let dialer_nonce = nonce(&*self.entropy);
         let transcript = Transcript { dialer_nonce, acceptor_nonce, channel_binding: CHANNEL_BINDING };
         let body = [&dialer_nonce[..], &transcript.proof(Side::Dialer, credentials)].concat();

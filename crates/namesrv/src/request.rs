@@ -394,7 +394,7 @@ fn parse_registration(command: &Command) -> Result<Registration, Error> {
         lists_all_topics: header::AllTopicsRequest::decode(&command.ext)?.lists_all_topics == Some(true),
         mappings: topics.topic_queue_mapping_info_map,
         filter_servers: body.filter_server_list,
-        // Java and earlier releases do not say so, but in Controller mode their state version is the master's epoch.
+        // Java does not say so, but in Controller mode its state version is the master's epoch.
         uses_elections: facts.uses_elections.unwrap_or(topics.data_version.state_version > 0),
         holds_data: facts.holds_data == Some(true),
         generation: Generation::decode(&command.ext)?,

@@ -1,7 +1,7 @@
 //! The group attributes that slow or pause the delivery of messages to a consumer group.
 //!
-//! Java and mqcontainer 0.1.1 validate only the attributes that a request changes. They therefore store, replicate and
-//! keep these two, but they neither enforce nor change them.
+//! Java validates only the attributes that a request changes. It therefore stores, replicates and keeps these two, but
+//! neither enforces nor changes them.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,6 +1,6 @@
 //! Generations, which tell apart the groups that have had one broker name. `restore --new-group` begins a new one.
 //!
-//! Messages never name the first generation, so its replicas send the same bytes as earlier releases. A later one is in:
+//! Messages never name the first generation. A later one is in:
 //!
 //! ```text
 //! Raft messages            the name of the group, so that no transport delivers them to another generation
@@ -30,7 +30,7 @@ pub const REPORT_FIELD: &str = "generationReport";
 /// The header field that marks a Controller's refusal of a replica's generation. The remark says what to do.
 pub const REFUSED_FIELD: &str = "generationRefused";
 
-/// The version that marks the preamble of a handshake. Earlier releases close the link when they see it.
+/// The version that marks the preamble of a handshake.
 const PREAMBLE_VERSION: u16 = 3;
 
 /// How much of a malformed field an error repeats.
@@ -51,7 +51,7 @@ pub struct Generation {
 pub struct InvalidGeneration;
 
 impl Generation {
-    /// The generation of every group that was never restored as a new one, of earlier releases, and of Java.
+    /// The generation of every group that was never restored as a new one, and of Java.
     pub const FIRST: Generation = Generation { counter: 1, id: 0 };
 
     /// Returns the generation of a new group that is made from this one.

@@ -12,10 +12,10 @@
 //!   afterwards as above, with an epoch before each offset:
 //!   slave  -> master   epoch i32 | offset i64
 //!   master -> slave    epoch i32 | offset i64 | length i32 | bytes
-//! A static master that was restored from a copy ends its list of epochs with an entry that 0.1.0 skips:
+//! A static master that was restored from a copy ends its list of epochs with a further entry:
 //!   master -> slave    .. | -1 i32 | end of the restored log i64
-//! A master that offers samples (body/log_sample.rs) puts the entry `-2 i32 | 0 i64` after its epochs, which older
-//! releases skip. The slave may then ask for one before its first report:
+//! A master that offers samples (body/log_sample.rs) puts the entry `-2 i32 | 0 i64` after its epochs.
+//! The slave may then ask for one before its first report:
 //!   slave  -> master   -2 i32 | offset i64
 //!   master -> slave    -2 i32 | offset i64 | length i32 | the sample before that offset
 //! A master that has a cluster id lists it after its epochs too, padded with zeros. A slave with another id closes the link:
@@ -249,7 +249,7 @@ impl Welcome {
     /// Announces that the master answers requests for samples. Call it before [`Welcome::announce_restored_end`].
     #[doc(hidden)]
     pub fn offer_samples(&mut self) {
-        // An older release would take the first entry for an epoch, whatever its number.
+        // The first entry is always an epoch, whatever its number.
         if !self.epochs.is_empty() {
             self.epochs.push(Epoch { number: SAMPLE_MARKER, start: PhysicalOffset(0) });
         }

@@ -69,14 +69,14 @@ pub const DLEDGER_TABLES: &str = "rmq_sys_dledger_tables";
 /// The topic through which a DLedger group replicates its consumer offsets. It is not in the topic table, and older
 /// releases ignore it.
 pub const DLEDGER_OFFSETS: &str = "rmq_sys_dledger_offsets";
-/// The topic that holds one message (a tombstone) for each deletion of a topic. It is not in the topic table; Java and
-/// older releases ignore it.
+/// The topic that holds one message (a tombstone) for each deletion of a topic. It is not in the topic table, and Java
+/// ignores it.
 pub const TOPIC_TOMBSTONES: &str = "rmq_sys_topic_tombstones";
-/// The topic that records which messages of other topics have expired or were purged. It is not in the topic table;
-/// Java and 0.1.0 ignore it.
+/// The topic that records which messages of other topics have expired or were purged. It is not in the topic table, and
+/// Java ignores it.
 pub const TOPIC_FLOORS: &str = "rmq_sys_topic_floors";
 /// The topic that records deletions of lite topics (lightweight topics under a parent topic) and evictions of their
-/// subscribers. It is not in the topic table; Java and older releases ignore it.
+/// subscribers. It is not in the topic table, and Java ignores it.
 pub const LITE_JOURNAL: &str = "rmq_sys_lite_journal";
 /// The consumer group whose offset records how many of the deletions in `LITE_JOURNAL` have been applied to the
 /// consumer offset table.

@@ -18,7 +18,7 @@ use mqcontainer_raft::{MemberChange, Raft};
 /// What a member last said about itself.
 #[derive(Clone, Debug, Default)]
 struct MemberReport {
-    /// `None` if the member runs a release before 0.1.3.
+    /// `None` if the member's gossip names no members.
     configured: Option<Arc<ConfiguredMembers>>,
     has_caught_up: bool,
 }
@@ -175,7 +175,8 @@ impl Group<'_> {
             && reports.filter(|report| agrees(report.configured.as_deref())).count() > voters().count() / 2
     }
 
-    /// Every new member begins as a learner. Older releases leave `raft.learners` to their leader, so they agree.
+    /// Every new member begins as a learner. A member that names no members leaves `raft.learners` to its leader, so it
+    /// agrees.
     fn learner_change(&self, is_requested: bool) -> Option<MemberChange> {
         let may_join = |member: &MemberId| {
             let is_learner = self.own.learners.contains(member);

@@ -158,7 +158,7 @@ mod tests {
             gossip: Gossip { reached: reached.iter().copied().collect(), ..Gossip::default() },
         };
         assert!(!is_reachable_after(10, Event::ProbeSuccessors { members: [successor].into() }));
-        // Member 2 has sent no gossip, like a member of release 0.1.0.
+        // Member 2 has sent no gossip.
         assert!(is_reachable_after(20, Event::Reached { member: successor }));
         assert!(!is_reachable_after(30, report(&[])));
         assert!(is_reachable_after(40, report(&[successor])));

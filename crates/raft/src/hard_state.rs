@@ -43,7 +43,7 @@ impl HardState {
     /// ```
     ///
     /// The value of `doubt` is `tail` if the end of the log may be lost, `anything` if the extent of the loss is
-    /// unknown, and `log` if the whole log will be discarded. Older releases ignore this line and `marks`.
+    /// unknown, and `log` if the whole log will be discarded.
     #[must_use]
     pub fn to_file(&self) -> String {
         let list = |members: &BTreeSet<MemberId>| members.iter().map(ToString::to_string).collect::<Vec<_>>().join(";");

@@ -10,7 +10,7 @@
 //! a restored member therefore does not raise its count to the one that the group knows.
 //!
 //! The restore stays undetected if none of the members that take part in an election has heard of the member since the
-//! copy was taken. Release 0.1.0 neither sends nor passes on marks.
+//! copy was taken.
 
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
 

@@ -58,8 +58,8 @@ impl Raft {
         }
     }
 
-    /// Returns whether this leader and the other running voters have just been able to connect to `member`. A voter of
-    /// release 0.1.0 sends no results and is not considered.
+    /// Returns whether this leader and the other running voters have just been able to connect to `member`. A voter
+    /// that sends no results is not considered.
     #[must_use]
     pub fn is_reachable_by_voters(&self, now: Moment, member: MemberId) -> bool {
         let Reachability { reached, reports, .. } = &self.reachability;

@@ -1,8 +1,8 @@
 //! Checks by content that a follower's log has the same history as its leader's.
 //!
 //! The epochs say up to which offset two logs should be equal, but a group that was founded twice uses the same epoch
-//! numbers twice. Before the follower changes anything, it therefore compares the records before that offset. Java and
-//! releases before 0.1.4 offer no samples, so their epochs are trusted.
+//! numbers twice. Before the follower changes anything, it therefore compares the records before that offset. Java
+//! offers no samples, so its epochs are trusted.
 
 use mqcontainer_env::PoolShare;
 use mqcontainer_protocol::body::log_sample::{History, LogSample};

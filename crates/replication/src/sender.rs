@@ -390,7 +390,7 @@ impl Sender {
         }
         // Retention may have deleted the bytes that the follower needs next. A static master then closes the link. In
         // DLedger and Controller mode, where links have a term, the leader sends from the start of its log, and the
-        // follower resyncs from that offset. A follower running an older release closes the link instead.
+        // follower resyncs from that offset.
         if follower_end < log.min_offset && self.term.is_some() {
             return Ok(log.min_offset);
         }

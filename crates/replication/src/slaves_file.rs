@@ -7,11 +7,11 @@
 //! master has begun to copy from broker 1 and must finish with that slave.
 //!
 //! The line `restored` means that the store is a copy, and that the master has not led since. When it begins to lead,
-//! it appends the end of its log, as in `restored 4231`. Release 0.1.0 ignores this line.
+//! it appends the end of its log, as in `restored 4231`.
 //!
-//! The line `slave-ahead` means that a slave has messages which the restore has lost. Earlier releases ignore it.
+//! The line `slave-ahead` means that a slave has messages which the restore has lost.
 //!
-//! The line `slave-reads` means that consumers can use a slave (`slaveReadEnable`). Earlier releases ignore it too.
+//! The line `slave-reads` means that consumers can use a slave (`slaveReadEnable`).
 //!
 //! The line `lost-data`, which they also ignore, means that the master has lost power or a table, and has not gone online since.
 //!

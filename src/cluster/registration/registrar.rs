@@ -467,7 +467,7 @@ impl RegistrarActor {
                     name_server = call.server,
                     network,
                     "the NameServer does not define this network of networks.addresses, so its clients receive \
-                     brokerIP1; set networks.ports there, which Java NameServers and earlier releases do not support"
+                     brokerIP1; set networks.ports there, which Java NameServers do not support"
                 );
             }
         }

@@ -26,7 +26,7 @@ use mqcontainer_store::file_names::{RAFT_PEERS, RAFT_STATE};
 
 use crate::container::supervisor::display_name::display_name;
 
-/// In `raftPeers`, precedes the number of a peer that came from a file. Releases before 0.1.3 skip such items.
+/// In `raftPeers`, precedes the number of a peer that came from a file.
 const FROM_FILE: &str = "file=";
 
 /// In `raftPeers`, precedes the version that the membership had when a file last added a peer. Until the version

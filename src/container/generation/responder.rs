@@ -114,7 +114,7 @@ impl Responder {
         }
         let response = match request.command.code {
             request::GET_BROKER_EPOCH_CACHE => {
-                // The first generation responds as earlier releases do, unless one of the two knows of a later one.
+                // The first generation names no generation, unless one of the two knows of a later one.
                 let is_asked =
                     [CALLER_FIELD, GENERATION_FIELD].iter().any(|name| request.command.ext.get(name).is_some());
                 let is_shown = is_asked || is_out || !report.generation.is_first();

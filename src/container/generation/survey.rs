@@ -26,7 +26,7 @@ pub(in crate::container) async fn ask_replicas(
     others: Vec<String>,
     ends_at_own_master: bool,
 ) -> Vec<ReplicaReport> {
-    // The first generation sends what earlier releases send, unless it has met another one.
+    // The first generation names no generation, unless it has met another one.
     let names_caller = !surveyor.generation.is_first() || !others.is_empty();
     let queries = Queries::new();
     let known = [surveyor.config.listed_replicas.clone(), others].concat();

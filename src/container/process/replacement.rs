@@ -15,8 +15,8 @@ use super::{Outcome, report_start_failure};
 const EXIT_CLEAN: c_int = 0;
 
 /// Watches the stop signals with handlers of its own. Those of tokio only wake a task, which would never run if the
-/// signal arrived just before `exec`. Blocking the signals is no alternative, because an older release would inherit
-/// the mask and never clear it.
+/// signal arrived just before `exec`. Blocking the signals is no alternative, because the new program would inherit the
+/// mask.
 pub(super) struct Replacement {
     pub(super) program: Program,
     has_stop_signal: Arc<AtomicBool>,

@@ -151,7 +151,7 @@ impl Monitor {
         this_host
     }
 
-    /// Both requests change nothing, are left out of audit logs, and are known to Java and to earlier releases.
+    /// Both requests change nothing, are left out of audit logs, and are known to Java.
     async fn probe(&self, address: String, kind: ServerKind) -> (String, Outcome) {
         let (client, code) = match kind {
             ServerKind::NameServer => (&self.name_server_client, request::GET_BROKER_CLUSTER_INFO),

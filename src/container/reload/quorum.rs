@@ -44,7 +44,7 @@ impl RunningBroker {
             (None, Some(Replica { replicas_needed: Some(needed), .. })) => *needed,
             (None, Some(Replica { condition: None, .. })) => return StopVerdict::Unknown,
             (None, None) if self.replicas_elsewhere.is_none() => return StopVerdict::Unknown,
-            // Java and older releases do not report the number, but replicas usually have the same settings.
+            // Java does not report the number, but replicas usually have the same settings.
             (None, _) => self.replicas_needed,
         };
         if needed <= 1 && !self.is_master() {

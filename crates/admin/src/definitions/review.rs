@@ -41,7 +41,7 @@ impl Review {
         review
     }
 
-    /// `rules` has the brokers that have responded, with `None` for Java and 0.1.0.
+    /// `rules` has the brokers that have responded, with `None` for Java.
     fn of_steps(steps: &[&Step], rules: &BTreeMap<&Broker, Option<RetentionRules>>) -> Review {
         let mut review = Review::default();
         let mut lite_parents: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -50,7 +50,7 @@ impl Review {
             let checked = match (rules, desired) {
                 (Some(_), _) => check(difference.current.as_ref(), desired),
                 (None, Definition::Topic(topic)) if TopicRetention::of(&topic.attributes).is_limited() => {
-                    Err("retention and max_size need mqcontainer 0.1.1".to_owned())
+                    Err("retention and max_size need mqcontainer".to_owned())
                 }
                 (None, _) => Ok(()),
             };

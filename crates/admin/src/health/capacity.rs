@@ -17,7 +17,7 @@ const NEARLY_FULL_PERCENT: u8 = 85;
 const FULL_PERCENT: u8 = 90;
 
 impl BrokerReport {
-    /// Returns the broker's own verdict. Java and releases before 0.1.4 have none, so the same rule is applied here.
+    /// Returns the broker's own verdict. Java has none, so the same rule is applied here.
     pub(super) fn disk(&self) -> Option<DiskState> {
         let runtime = self.runtime.as_ref().ok()?;
         let reported = runtime.0.get(runtime_key::DISK_STATE).and_then(|json| serde_json::from_str(json).ok());

@@ -21,8 +21,8 @@ impl BrokerReport {
         Some(condition)
     }
 
-    /// Derives the condition of Java or of a release before 0.1.4. The end of its log stays unknown, so that no replica
-    /// counts as shorter: such a broker does not say whether it is deleting unexpired files too.
+    /// Derives the condition of a Java broker. The end of its log stays unknown, so that no replica counts as shorter:
+    /// such a broker does not say whether it is deleting unexpired files too.
     fn infer_condition(&self) -> Condition {
         let fields = self.replica_fields();
         let is_learner = match self.mode() {

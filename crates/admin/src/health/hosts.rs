@@ -149,7 +149,7 @@ impl AdminClient {
         concurrently(queries).await.into_iter().flatten().collect()
     }
 
-    /// Returns no address after an error, or for a release up to 0.1.4.
+    /// Returns no address after an error.
     async fn fetch_addresses(&self, process: i64, broker: &Broker) -> Vec<(String, i64)> {
         let request = command(own::GET_PROCESS_STATUS, |ext| ext.set(BROKER_ADDRESSES_FIELD, "true"));
         let addresses: Vec<String> = self.call_json(broker, request).await.unwrap_or_default();

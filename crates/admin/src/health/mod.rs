@@ -547,7 +547,7 @@ impl AdminClient {
         let replicas = match self.choose_leader(addresses, views) {
             Ok(leader) => match leader.replicas(&[]).await {
                 Ok(all) if !all.is_empty() => Ok(all),
-                // Java and 0.1.0 Controllers describe only the names for which they are asked.
+                // Java Controllers describe only the names for which they are asked.
                 _ => leader.replicas(&Vec::from_iter(names)).await,
             },
             Err(error) => Err(error),

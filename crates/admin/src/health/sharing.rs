@@ -227,7 +227,7 @@ pub struct BrokerSharing {
 }
 
 impl Health {
-    /// Returns what each container shares. Java and releases up to 0.1.4 do not report that, and are left out.
+    /// Returns what each container shares. Java does not report that, and is left out.
     #[doc(hidden)]
     pub fn sharing(&self) -> Vec<ContainerSharing> {
         self.hosts().iter().filter_map(container_sharing).collect()

@@ -19,7 +19,7 @@ impl BrokerReport {
     }
 }
 
-/// Checks the store of one master or slave. Java brokers and older releases report no findings.
+/// Checks the store of one master or slave. Java brokers report no findings.
 pub(super) fn check_store(report: &BrokerReport) -> Vec<Finding> {
     let broker = &report.broker;
     match report.store_findings() {

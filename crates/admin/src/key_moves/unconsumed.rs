@@ -71,8 +71,8 @@ impl AdminClient {
         query.ext.set("topic", topic);
         query.ext.set(UNCONSUMED_FIELD, true);
         let info: Value = self.call_json(broker, query).await?;
-        info[UNCONSUMED_FIELD].as_i64().ok_or_else(|| {
-            Error::Invalid(format!("{} needs mqcontainer 0.1.4 to count them in lite topics", broker.name))
-        })
+        info[UNCONSUMED_FIELD]
+            .as_i64()
+            .ok_or_else(|| Error::Invalid(format!("{} needs mqcontainer to count them in lite topics", broker.name)))
     }
 }

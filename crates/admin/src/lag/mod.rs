@@ -231,7 +231,7 @@ impl AdminClient {
         let query_broker = |broker| async move {
             match self.fetch_whole_group(broker, name).await {
                 Err(denial) if denial.is_denial() => match self.fetch_own_group(broker, name).await {
-                    // Java and 0.1.0 brokers lack that request, so only the first refusal names a right that helps.
+                    // Java brokers lack that request, so only the first refusal names a right that helps.
                     Err(error) if error.response_code().is_some() && !is_refusal_of_group(&error, name) => Err(denial),
                     result => result,
                 },
@@ -325,7 +325,7 @@ impl AdminClient {
             // Report no queues for broadcasting consumers. The broker may have offsets for them, stored by an offset
             // reset, but these consumers never advance those offsets.
             Some(connected) if connected.message_model == MessageModel::Broadcasting => topics.clear(),
-            // Java brokers and older releases list only the topics with offsets.
+            // Java brokers list only the topics with offsets.
             Some(connected) => topics.extend(connected.subscription_table.keys().cloned()),
             None => {}
         }

@@ -1,5 +1,5 @@
-//! A group's lag in the queues of one broker. An mqcontainer broker computes it. For Java brokers and those up to 0.1.1,
-//! it is estimated from the offsets.
+//! A group's lag in the queues of one broker. An mqcontainer broker computes it. For Java brokers, it is estimated from
+//! the offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -140,7 +140,7 @@ impl AdminClient {
         Ok(Queues { lags, get_rate: stats.consume_tps, is_estimated: true })
     }
 
-    /// Queries a group's progress in its own topics and in `further_topics`. Java and 0.1.0 brokers reject the request.
+    /// Queries a group's progress in its own topics and in `further_topics`. Java brokers reject the request.
     pub(super) async fn group_progress(
         &self,
         broker: &Broker,

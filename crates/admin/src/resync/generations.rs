@@ -57,7 +57,7 @@ fn can_be_kept(replica: &LogStanding) -> bool {
 }
 
 /// An empty replica whose file describes a group of its own would found that group again, and perhaps in the generation
-/// of `kept`. Earlier releases name no electors, and cannot copy a later generation.
+/// of `kept`.
 pub(super) fn check_may_join(replica: &LogStanding, kept: &LogStanding) -> Result<(), Error> {
     let (address, electors) = (&replica.address, &replica.place.electors);
     if electors.is_empty() && !kept.generation.is_first() {

@@ -161,10 +161,7 @@ impl Resync<'_> {
         let command = Command { code, body: json::to_java(request).into(), ..Command::default() };
         let result = self.brokers.call_server("replica", address, command).await;
         none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result)?.ok_or_else(|| {
-            Error::Unavailable(format!(
-                "{address} is not a broker of mqcontainer 0.1.4 or later; to resync an older one, touch give-way in \
-                 its storePathRootDir and restart it"
-            ))
+            Error::Unavailable(format!("{address} is not a broker of mqcontainer, so it cannot be resynced"))
         })
     }
 }

@@ -350,9 +350,7 @@ impl Requesters {
                 Ok(Some(Candidate { path: Path::Through(Arc::clone(address)), user: header.user.map(Arc::from) }))
             }
             response::CONSUMER_NOT_ONLINE => Ok(None),
-            response::REQUEST_CODE_NOT_SUPPORTED => {
-                Err("it runs Java or an older release, which pass on no replies".into())
-            }
+            response::REQUEST_CODE_NOT_SUPPORTED => Err("it runs Java, which passes on no replies".into()),
             _ if refuses_credentials(&answer) => {
                 Err("it refuses this broker's credentials; give the containers the same keys in [security]".into())
             }

@@ -113,8 +113,8 @@ impl SlaveSyncTask {
         }
     }
 
-    /// Polls one master for the message request modes until the actor ends. Only Java 5 and mqcontainer 0.1.0 return
-    /// any: later releases send them with the groups. Errors are ignored.
+    /// Polls one master for the message request modes until the actor ends. Only Java 5 returns any: mqcontainer sends
+    /// them with the groups. Errors are ignored.
     async fn sync_request_modes(&self, master: Option<&str>) {
         let Some(master) = master else { return std::future::pending().await };
         loop {

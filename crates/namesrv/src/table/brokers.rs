@@ -75,9 +75,9 @@ pub struct Registration {
 pub enum Origin {
     /// The NameServer's own process. The broker returns only if it is still configured.
     Embedded,
-    /// Another process of mqcontainer 0.1.4 or later, which registers again at once.
+    /// Another process of mqcontainer, which registers again at once.
     Container,
-    /// Java or an earlier release, which may take a whole registration period.
+    /// Java, which may take a whole registration period.
     #[default]
     Other,
 }

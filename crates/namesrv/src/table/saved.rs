@@ -24,7 +24,7 @@ pub(super) const REGISTERED_WAIT: Duration = Duration::from_secs(4);
 /// How long a replica that was already missing is awaited, because it may have returned while the NameServer was down.
 pub(super) const MISSING_WAIT: Duration = Duration::from_secs(1);
 
-/// How long a running broker of Java or an earlier release is awaited. Java registers every 30 s.
+/// How long a running Java broker is awaited. Java registers every 30 s.
 pub(super) const PERIODIC_REGISTRATION_WAIT: Duration = Duration::from_secs(35);
 
 /// Maximum number of saved pairs of topic and missing broker name. A name whose topics do not fit counts as having had

@@ -32,7 +32,7 @@ impl fmt::Debug for UserInfo {
     }
 }
 
-/// A user with the fields that only mqcontainer has. Java and 0.1.0 ignore them.
+/// A user with the fields that only mqcontainer has. Java ignores them.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ExtendedUserInfo {

@@ -10,8 +10,8 @@ use super::heartbeat::{ConsumeFromWhere, ConsumeType, MessageModel, Subscription
 use super::language_name;
 use crate::json::enum_or_default;
 
-/// A field of the response that says that a group has no connections. It is set if the group must not expire, because it is
-/// paused or was in use until recently. Java brokers and those up to 0.1.4 never set it.
+/// A field of the response that says that a group has no connections. It is set if the group must not expire, because
+/// it is paused or was in use until recently. Java brokers never set it.
 #[doc(hidden)]
 pub const GROUP_IN_USE_FIELD: &str = "groupInUse";
 

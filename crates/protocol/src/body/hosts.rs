@@ -10,7 +10,7 @@ pub const LIST_HOSTS_FIELD: &str = "listHosts";
 /// In the response to GET_BROKER_CLUSTER_INFO, the broker names of the NameServer's cluster file, as a JSON array.
 pub const LISTED_BROKERS_FIELD: &str = "listedBrokers";
 
-/// In the response to GET_PROCESS_STATUS, the version of the program. It is absent before 0.1.4.
+/// In the response to GET_PROCESS_STATUS, the version of the program.
 pub const RELEASE_FIELD: &str = "release";
 
 /// One entry of `[hosts]`.

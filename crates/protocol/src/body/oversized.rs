@@ -1,6 +1,6 @@
 //! Compression of response bodies that do not fit into a frame, such as a table of 100,000 topics.
 //!
-//! This is an mqcontainer extension. The requester opts in with a header field, which Java and older releases ignore.
+//! This is an mqcontainer extension. The requester opts in with a header field, which Java ignores.
 
 use std::io::Write;
 

@@ -11,11 +11,11 @@ use crate::delivery_limit::DeliveryLimit;
 use crate::json::object_keys;
 
 /// A field of GET_CONSUME_STATS that asks for a [`GroupProgress`] instead of Java's body. A response with that body has
-/// the field too. Java brokers and those up to 0.1.1 ignore it.
+/// the field too. Java brokers ignore it.
 pub const WITH_LAG_FIELD: &str = "withLag";
 
 /// A field of QUERY_TOPICS_BY_CONSUMER that also asks for the topics that the group reads without having an offset in
-/// them. Java brokers and those up to 0.1.4 ignore it.
+/// them. Java brokers ignore it.
 #[doc(hidden)]
 pub const WITH_UNSTARTED_FIELD: &str = "withUnstarted";
 
@@ -55,7 +55,6 @@ pub struct QueueProgress {
     pub max_offset: i64,
     /// The age of the oldest unconsumed message, if there is one.
     pub lag_millis: Option<i64>,
-    /// `None` from brokers up to 0.1.1.
     pub computed: Option<ComputedLag>,
 }
 

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::ExtFields;
 
-/// In the responses to GET_PROCESS_STATUS and GET_HOST_STATE, a [`ReachabilityReport`] as JSON. It is absent if the host
-/// has nothing to report, and in 0.1.4 and earlier releases.
+/// In the responses to GET_PROCESS_STATUS and GET_HOST_STATE, a [`ReachabilityReport`] as JSON. It is absent if the
+/// host has nothing to report.
 const REACHABILITY_FIELD: &str = "reachability";
 
 /// Present in a NameServer's response to our own GET_BROKER_CLUSTER_INFO while its host is cut off.

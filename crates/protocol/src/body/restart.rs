@@ -20,7 +20,7 @@ pub struct HostState {
     pub masters: usize,
     /// The brokers by broker name, of which a host of a cluster file has one replica each, and `[controller]`.
     pub servers: BTreeMap<String, Readiness>,
-    /// How it is secured. It is `None` for release 0.1.4.
+    /// How it is secured.
     pub security: Option<SecurityState>,
 }
 

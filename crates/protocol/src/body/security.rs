@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// In the response to GET_PROCESS_STATUS, a [`SecurityState`] as JSON. It is absent in 0.1.4 and earlier releases.
+/// In the response to GET_PROCESS_STATUS, a [`SecurityState`] as JSON.
 pub const SECURITY_FIELD: &str = "security";
 
 /// The security settings and files in force. It contains nothing derived from a secret.

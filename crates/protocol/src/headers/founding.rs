@@ -4,7 +4,7 @@ use super::header;
 use crate::ids::PhysicalOffset;
 
 header! {
-    /// Added to the response to 1007 GET_BROKER_EPOCH_CACHE, since 0.1.4.
+    /// Added to the response to 1007 GET_BROKER_EPOCH_CACHE.
     FoundingFields = "FoundingFields" {
         /// Whether the replica has held a client's message, a topic or a consumer group.
         has_held_data: bool => "heldData",
@@ -20,7 +20,7 @@ header! {
 }
 
 header! {
-    /// Added to the response to 1005 CONTROLLER_GET_METADATA_INFO by a Controller with state but no leader, since 0.1.4.
+    /// Added to the response to 1005 CONTROLLER_GET_METADATA_INFO by a Controller with state but no leader.
     ControllerStateFlag = "ControllerStateFlag" {
         /// Whether the Controller's log has an entry.
         has_state: bool => "hasState" or false,

@@ -1,6 +1,5 @@
 //! Extra header fields with which a replica in Controller mode proves which data it has and that it is the only process
-//! with its id. Java and mqcontainer 0.1.0 neither send nor read these fields. docs/reference/restores.md describes the
-//! rules.
+//! with its id. Java neither sends nor reads these fields. docs/reference/restores.md describes the rules.
 
 use std::ops::Deref;
 

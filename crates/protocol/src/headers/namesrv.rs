@@ -86,7 +86,7 @@ header! {
 }
 
 header! {
-    /// Extra fields that an mqcontainer broker adds to 103 REGISTER_BROKER since 0.1.4. Other NameServers ignore them.
+    /// Extra fields that an mqcontainer broker adds to 103 REGISTER_BROKER. Other NameServers ignore them.
     ReplicaFactsRequest = "RegisterBrokerRequestHeader" {
         /// Whether the broker's group elects its master.
         uses_elections: Option<bool> => "usesElections",

@@ -107,7 +107,7 @@ header! {
 header! {
     /// What becomes of a topic's removed messages. The field is added to the response header of 202 GET_TOPIC_STATS_INFO.
     ArchiveDeletionFields = "ArchiveDeletionFields" {
-        /// `delete_after` in milliseconds. Earlier releases delete hidden objects at once.
+        /// `delete_after` in milliseconds.
         delete_after_millis: i64 => "archiveDeleteAfterMillis" or 0,
     }
 }

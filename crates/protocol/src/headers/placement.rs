@@ -22,7 +22,7 @@ header! {
 }
 
 header! {
-    /// Added to a replica's heartbeat for the Controller, since 0.1.4.
+    /// Added to a replica's heartbeat for the Controller.
     LackFlag = "LackFlag" {
         /// Whether the replica lacks old messages, tables or intact records that another one has.
         lacks_data: bool => "lacksData" or false,
@@ -30,7 +30,7 @@ header! {
 }
 
 header! {
-    /// Added to the Controller leader's response to a heartbeat, since 0.1.3.
+    /// Added to the Controller leader's response to a heartbeat.
     SteadyFlag = "SteadyFlag" {
         /// Whether nothing suggests that the group's master is about to move, so that its replicas may send less.
         is_steady: bool => "steady" or false,

@@ -13,11 +13,11 @@ use crate::ids::{BrokerId, Millis};
 pub const AFTER_NAME_FIELD: &str = "afterName";
 
 /// The field with which a replica asks for mqcontainer's extensions of a table: the change records of topics and
-/// groups, the groups' request modes, and [`OffsetsOrigin`]. Java and mqcontainer 0.1.0 ignore it.
+/// groups, the groups' request modes, and [`OffsetsOrigin`]. Java ignores it.
 pub const WITH_RECORDS_FIELD: &str = "withRecords";
 
 /// The field of WATCH_TABLES that counts the resets, clones and deletions of consumer offsets. The response has the
-/// master's count, and the request the count that the slave has saved. mqcontainer 0.1.0 sends neither.
+/// master's count, and the request the count that the slave has saved.
 pub const OFFSET_RESETS_FIELD: &str = "offsetResets";
 
 header! {

@@ -33,7 +33,6 @@ pub enum Message {
         /// - to 0, if it responds to a pre-vote;
         /// - to its own term ([`Message::PreVoteAnswer::term`]), if it responds to a real vote.
         ///
-        /// Older releases of mqcontainer ignore such responses, so they never count one as an ordinary grant.
         asked: Term,
         /// Whether the responder would grant its vote.
         granted: bool,

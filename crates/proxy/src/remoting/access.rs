@@ -87,8 +87,8 @@ fn rights<'a>(settings: &BrokerAccess, command: &'a Command, cluster: &'a str) -
     Ok(rights)
 }
 
-/// Checks a send-back that names no topic against its message, if `master` is in another process. Java and 0.1.0 ignore
-/// the rights that are attached to `command`, and would copy any message.
+/// Checks a send-back that names no topic against its message, if `master` is in another process. Java ignores the
+/// rights that are attached to `command`, and would copy any message.
 pub(super) async fn check_send_back_without_topic(
     shared: &Shared,
     requester: &Requester,

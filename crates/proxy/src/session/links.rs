@@ -80,7 +80,7 @@ impl Link {
     }
 
     /// Unregisters the client from `group`, and returns whether the broker has ended the link's polls for that group.
-    /// Java brokers and releases before 0.1.4 hold them until the connection closes.
+    /// Java brokers hold them until the connection closes.
     pub(crate) async fn end_polls(&self, shared: &Shared, master: &Master, client_id: &str, group: &str) -> bool {
         let header = UnregisterClientRequest { client_id, producer_group: None, consumer_group: Some(group) };
         let mut request = command(request::UNREGISTER_CLIENT, |ext| header.encode(ext));

@@ -1,8 +1,8 @@
 //! The comparison of cluster ids, once per connection.
 //!
-//! The side that has connected announces its id in the remark of its first request. That costs no round trip, no signature
-//! covers the remark, and Java and older releases ignore it. If the ids differ, the other side executes no request,
-//! announces its own id so that both can report the cause, and closes the connection.
+//! The side that has connected announces its id in the remark of its first request. That costs no round trip, no
+//! signature covers the remark, and Java ignores it. If the ids differ, the other side executes no request, announces
+//! its own id so that both can report the cause, and closes the connection.
 
 use std::sync::Arc;
 
@@ -67,7 +67,7 @@ impl Connection {
             if request.remark.is_none() && has_room_for(&request, &announcement) {
                 request.remark = announcement.remark;
             } else {
-                // The remark may restrict a relayed request, so an older release must find it unchanged.
+                // The remark may restrict a relayed request, so the recipient must find it unchanged.
                 self.enqueue(outbox, Outgoing::Built(announcement), is_throttled);
             }
         }

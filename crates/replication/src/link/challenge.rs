@@ -20,7 +20,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The first byte of a challenge. A port that requires credentials also sends this single byte to a peer that has not
 /// started a challenge, to ask the peer to start one. No other protocol on these ports starts with this byte, and one
-/// byte is too short for an older release to mistake for a response.
+/// byte is too short to be mistaken for a response.
 pub(crate) const CHALLENGE_START_BYTE: u8 = 0xA7;
 
 /// The first message of each side. A master that does not support the challenge reads it as a slave's report of a

@@ -5,10 +5,10 @@
 //!   dialer -> acceptor   ID u8 | length u8 | id      the link continues, unless the ids differ
 //! ```
 //!
-//! The acceptor starts it only if the dialer has offered its id, which Java and older releases never do. A Raft greeting
-//! has a flag for that. A follower's hello has no room for one, so the follower first learns the leader's id from the
-//! welcome. If that differs, it begins its next link with the single byte `ID`. The other cluster's master then sees no
-//! further hellos, from which it could conclude that one of its own slaves has diverged.
+//! The acceptor starts it only if the dialer has offered its id, which Java never does. A Raft greeting has a flag for
+//! that. A follower's hello has no room for one, so the follower first learns the leader's id from the welcome. If that
+//! differs, it begins its next link with the single byte `ID`. The other cluster's master then sees no further hellos,
+//! from which it could conclude that one of its own slaves has diverged.
 
 use std::io;
 

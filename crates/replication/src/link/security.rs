@@ -4,8 +4,8 @@
 //! *protected* if it requires credentials, and otherwise *open*. An open port asks only strangers for them.
 //!
 //! The connecting side starts the challenge in only two cases: its own port requires credentials from that peer, or the
-//! peer has asked for credentials before. Links between open ports therefore stay compatible with Java brokers and
-//! older releases, and the members of a cluster can start to require credentials one at a time.
+//! peer has asked for credentials before. Links between open ports therefore stay compatible with Java brokers, and the
+//! members of a cluster can start to require credentials one at a time.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -134,8 +134,8 @@ impl LinkSecurity {
         self.0.cluster_id.get_or_init(|| Arc::clone(id));
     }
 
-    /// Returns the container's cluster id. Each kind of link compares it in its own handshake, because an older release
-    /// would not understand anything that came before that.
+    /// Returns the container's cluster id. Each kind of link compares it in its own handshake, because a peer without
+    /// an id would not understand anything that came before that.
     pub fn cluster_id(&self) -> Option<&ClusterId> {
         self.0.cluster_id.get().map(Arc::as_ref)
     }

@@ -144,7 +144,7 @@ async fn update(arguments: Update, admin: &AdminClient, out: &mut Output) -> Res
     if password.is_some() && keep_old_password.is_some() {
         let brokers = admin.brokers_without_old_passwords(&user, &scope).await?.join(", ");
         if !brokers.is_empty() {
-            out.note(format_args!("warning: Java and 0.1.0 brokers cannot keep an old password: {brokers}"));
+            out.note(format_args!("warning: Java brokers cannot keep an old password: {brokers}"));
             out.confirm(yes, format_args!("{lock_out} on {brokers}"))?;
         }
     } else if password.is_some() || revoke_old_password {

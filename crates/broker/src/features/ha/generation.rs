@@ -1,7 +1,7 @@
 //! Keeps tables, users, records and promises from passing between replicas of different generations.
 //!
-//! Both ends check, because a replica of an earlier release does not. The recipient refuses a request that only replicas
-//! send. The caller discards the response to those, and to the queries that it shares with tools.
+//! Both ends check. The recipient refuses a request that only replicas send. The caller discards the response to those,
+//! and to the queries that it shares with tools.
 
 use mqcontainer_protocol::codes::{own, request, response};
 use mqcontainer_protocol::command::Command;

@@ -123,7 +123,7 @@ impl HaState {
     pub(crate) fn on_condition_reported(&mut self, address: &str, response: Result<Command, String>) {
         let report = response.ok().and_then(|response| match response.code {
             response::SUCCESS => serde_json::from_slice(&response.body.to_bytes()).ok(),
-            // Java, or a release before 0.1.4.
+            // A Java broker.
             response::REQUEST_CODE_NOT_SUPPORTED => Some(Condition::default()),
             _ => None,
         });

@@ -148,7 +148,7 @@ fn validate_topic(metadata: &Metadata, context: &BrokerContext, mut topic: Topic
         return Err(Error::InvalidParameter { reason });
     }
     let current = metadata.topics.get(&topic.topic_name).map(|(_, existing)| &existing.attributes);
-    // Java's tools and those of 0.1.1 take the broker's own attribute for a setting, and copy or remove it.
+    // Java's tools take the broker's own attribute for a setting, and copy or remove it.
     topic.attributes.retain(|change, _| change.trim_start_matches(['+', '-']) != FORMER_RETENTION);
     topic.attributes = apply_topic_attribute_changes(current, &topic.attributes)?;
     check_new_retention(metadata, &topic)?;

@@ -125,7 +125,7 @@ impl UserService {
             if is_durable && (now >= deadline || replicas.all_connected_have_saved(now, revision)) {
                 let count = replicas.not_fetching_users(&view).count();
                 if count > 0 {
-                    tracing::warn!(broker = %self.broker_label, count, "some replicas do not fetch users, because they run Java or an earlier release or lack a super user's key; apply each change to them too, with mqadmin -c");
+                    tracing::warn!(broker = %self.broker_label, count, "some replicas do not fetch users, because they run Java or lack a super user's key; apply each change to them too, with mqadmin -c");
                 }
                 return Ok(());
             }

@@ -1,5 +1,5 @@
 //! Asks every other registered replica of the cluster's brokers whether it uses some idle groups
-//! (`broker/engine/expiring_groups/`). Java brokers and older releases answer too, but report only connected consumers.
+//! (`broker/engine/expiring_groups/`). Java brokers answer too, but report only connected consumers.
 
 use std::sync::Arc;
 use std::time::Duration;

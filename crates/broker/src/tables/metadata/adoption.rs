@@ -14,7 +14,7 @@ use super::table::VersionState;
 pub(super) struct MasterTable<'a, C> {
     pub version: DataVersion,
     pub entries: &'a BTreeMap<String, C>,
-    /// `None` if the master runs Java or mqcontainer 0.1.0.
+    /// `None` if the master runs Java.
     pub records: Option<&'a ChangeRecords>,
     /// Whether a lower version than the replica's proves that the master has lost changes.
     pub is_version_reliable: bool,

@@ -1,8 +1,8 @@
 //! Request modes, which say whether a group pops or pulls a topic (Java: `MessageRequestModeManager`).
 //!
-//! The modes are settings of their groups, so they are saved, replicated and deleted with them. Java and mqcontainer
-//! 0.1.0 keep them in a table of their own, which this module converts from and to: `messageRequestMode.json` and the
-//! response to GET_ALL_MESSAGE_REQUEST_MODE.
+//! The modes are settings of their groups, so they are saved, replicated and deleted with them. Java keeps them in a
+//! table of its own, which this module converts from and to: `messageRequestMode.json` and the response to
+//! GET_ALL_MESSAGE_REQUEST_MODE.
 
 use std::collections::BTreeMap;
 

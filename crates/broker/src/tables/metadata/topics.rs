@@ -69,7 +69,7 @@ pub struct TopicsFile {
     pub data_version: DataVersion,
     /// The topics by name.
     pub topic_config_table: BTreeMap<String, TopicConfig>,
-    /// An mqcontainer extension, which Java and mqcontainer 0.1.0 lack.
+    /// An mqcontainer extension, which Java lacks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub change_records: Option<ChangeRecords>,
 }

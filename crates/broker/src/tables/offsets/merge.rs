@@ -155,8 +155,8 @@ impl ConsumerOffsets {
         };
         let ConsumerOffsets { committed, version, rewinds, lacks_rewind_records, .. } = slave;
         let mut changed_count = self.apply_deletions(&committed, &rewinds);
-        // A slave that runs Java or an older release has no rewind records. However, it copies the data version along
-        // with the master's table, so its offsets reflect every rewind up to that version's timestamp.
+        // A slave that runs Java has no rewind records. However, it copies the data version along with the master's
+        // table, so its offsets reflect every rewind up to that version's timestamp.
         let slave_synced_at = if lacks_rewind_records { Millis(version.timestamp) } else { Millis(0) };
         for (key, queues) in committed.iter().filter(|(key, _)| should_merge(&key.topic)) {
             if self.committed.len() >= TOPIC_GROUPS_MAX && !self.committed.contains_key(key) {

@@ -121,8 +121,8 @@ pub struct ConsumerOffsets {
     pending_resets: OffsetsByTopicGroup,
     /// On a slave, the master's table at the last sync.
     master_offsets_at_last_sync: OffsetsByTopicGroup,
-    /// For a table that was fetched from a master, or has adopted one, the state of that master. `None` if it runs Java
-    /// or mqcontainer 0.1.0.
+    /// For a table that was fetched from a master, or has adopted one, the state of that master. `None` if it runs
+    /// Java.
     pub origin: Option<OffsetsOrigin>,
     /// Recent rewinds and deletions. Unused in a DLedger group, where the commit log orders all changes.
     rewinds: Rewinds,

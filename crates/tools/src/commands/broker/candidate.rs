@@ -25,7 +25,7 @@ impl Candidate {
         }
         let wanted = self.replica.as_deref().unwrap_or_default();
         let mut replicas = admin.name_replicas(running).await;
-        // Release 0.1.4 accepted only hosts here, so a host that is called like a member keeps its meaning.
+        // A host that is called like a member takes precedence.
         if replicas.iter().any(|replica| replica.is_at(wanted)) {
             replicas.retain(|replica| replica.is_at(wanted));
         }

@@ -144,7 +144,7 @@ async fn controlled_names(
         }
     }
     if let Some(controller) = given.or_else(|| names.values().next().map(|it| it.controller.clone())) {
-        // Java and 0.1.0 Controllers describe only the names for which they are asked.
+        // Java Controllers describe only the names for which they are asked.
         let all = controller.replicas(&[]).await.unwrap_or_default();
         for (name, known) in all.into_iter().filter(|(_, known)| known.master_broker_id.is_none()) {
             names.entry(name).or_insert(ControlledName { cluster: None, controller: controller.clone(), known });

@@ -89,7 +89,7 @@ pub(super) async fn elect_member(
     };
     if from.id.is_none() {
         return Err(Error::Failed(format!(
-            "the leader of {name} does not respond, or runs Java or a release before 0.1.3; use preferredLeaderId"
+            "the leader of {name} does not respond, or runs Java; use preferredLeaderId"
         )));
     }
     let voters = group.replicas.iter().filter_map(|it| {

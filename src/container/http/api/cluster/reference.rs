@@ -68,7 +68,7 @@ const HOSTS: &[(&str, &str)] = &[
     ("name", "The name in a cluster file."),
     ("address", "The address of the admin port, or else the host."),
     ("state", "`up`, `maintenance`, `down`, or `unknown` if it has no broker, NameServer or Controller to query."),
-    ("version", "The version of mqcontainer, which brokers report since 0.1.4."),
+    ("version", "The version of mqcontainer."),
     ("cpu_cores", "The number of CPU cores that its brokers have used."),
     ("disk_used_ratio", "The used share of its brokers' fullest disk, from 0 to 1."),
     ("disk_health", "The worst health of those disks."),
@@ -138,7 +138,7 @@ const TOPIC: &[(&str, &str)] = &[
     ),
     (
         "brokers[].retention_ms",
-        "The age at which its messages expire there. Java and 0.1.0 brokers report neither this nor the next four fields.",
+        "The age at which its messages expire there. Java brokers report neither this nor the next four fields.",
     ),
     (
         "brokers[].retention_source",

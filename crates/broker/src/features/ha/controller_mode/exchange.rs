@@ -28,8 +28,8 @@ pub(super) struct Assignment {
     pub allows_unclean_election: bool,
     /// The replicas whose heartbeats reach the Controller. The Java Controller does not report them.
     pub alive_replicas: Option<ReplicaIds>,
-    /// The number that identifies the group's commit log. Java and 0.1.0 Controllers send neither this field nor those
-    /// that follow.
+    /// The number that identifies the group's commit log. Java Controllers send neither this field nor those that
+    /// follow.
     pub log_origin: Option<i64>,
     /// Whether the Controller suspects that this replica lacks data that it has acknowledged.
     pub in_doubt: bool,

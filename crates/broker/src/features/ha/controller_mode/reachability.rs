@@ -69,7 +69,7 @@ impl Reachability {
     /// Records the result of a ping. `response` is `None` if the call failed.
     pub fn on_response(&mut self, incarnation: i64, response: Option<&Command>) {
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
-        // An outdated address may lead to another broker. A 0.1.0 broker does not name its incarnation.
+        // An outdated address may lead to another broker. A broker need not name its incarnation.
         let is_from_peer = |response: &Command| {
             response.code == response::SUCCESS
                 && PingResponse::decode(&response.ext).ok().is_none_or(|responder| responder.life == incarnation)

@@ -54,7 +54,7 @@ struct RecordBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     group_config: Option<SubscriptionGroupConfig>,
     name: String,
-    /// For a group, its request modes by topic. mqcontainer 0.1.0 neither writes nor reads them.
+    /// For a group, its request modes by topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     request_modes: Option<GroupModes>,
     table: TableKind,

@@ -48,7 +48,7 @@ pub(crate) enum Fetched {
     Compared(Compared),
     /// The replica does not have the range, or its digest matches.
     NothingToCompare,
-    /// The replica runs Java or an earlier release.
+    /// The replica runs Java.
     Unsupported,
     Failed,
 }

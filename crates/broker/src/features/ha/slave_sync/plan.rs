@@ -82,8 +82,8 @@ pub enum FetchedTable {
     ConsumerOffsets(Box<ConsumerOffsets>),
     /// The content of the master's `delayOffset.json`.
     DelayOffsets(Vec<u8>),
-    /// The request modes (pull or POP) of a master that runs Java or mqcontainer 0.1.0. They have no `Table` variant,
-    /// because `runtime/slave_sync.rs` polls them every three seconds, independently of this schedule.
+    /// The request modes (pull or POP) of a master that runs Java. They have no `Table` variant, because
+    /// `runtime/slave_sync.rs` polls them every three seconds, independently of this schedule.
     RequestModes(RequestModes),
 }
 

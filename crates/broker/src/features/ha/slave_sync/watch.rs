@@ -18,7 +18,6 @@ use super::plan::Table;
 /// The field of a watch request with which a slave reports `slaveReadEnable`.
 pub(crate) const SLAVE_READS_FIELD: &str = "slaveReadEnable";
 /// The field of a watch request that asks for changed consumer offsets as the body of the response.
-/// Releases before 0.1.4 ignore it.
 pub(crate) const WITH_OFFSETS_FIELD: &str = "withOffsets";
 /// The field of such a response that holds `OffsetsOrigin::offset_resets`. The watch's own count differs from that in a
 /// DLedger group and on a stopping master.

@@ -1,8 +1,8 @@
 //! The commit log records that hold a snapshot of the term state.
 //!
-//! They are in a second queue of the epoch markers' topic, which older releases and Java store and ignore. A snapshot is
-//! split over consecutive records. The flag of the last one is their number, and all other flags are 0. A snapshot
-//! counts only while it ends the queue, so one more record with the flag 0 cancels it.
+//! They are in a second queue of the epoch markers' topic, which Java stores and ignores. A snapshot is split over
+//! consecutive records. The flag of the last one is their number, and all other flags are 0. A snapshot counts only
+//! while it ends the queue, so one more record with the flag 0 cancels it.
 
 use bytes::Bytes;
 use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
@@ -56,7 +56,7 @@ pub(crate) fn are_dispatched(view: &View) -> bool {
 pub(crate) struct SnapshotScan {
     pub(crate) read_id: u64,
     /// Where the previous master's epoch starts. An earlier snapshot is outdated even without a cancellation, which
-    /// Java and older releases do not write.
+    /// Java does not write.
     pub(crate) previous_epoch_start: PhysicalOffset,
 }
 

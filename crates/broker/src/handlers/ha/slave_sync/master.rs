@@ -46,7 +46,7 @@ pub(crate) fn watch_tables(
     // `life` is the master's start time as the slave knows it. If it differs from the actual start time, this
     // broker has restarted and counts its revisions afresh, so the slave's revisions are ignored.
     let slave_revisions = if header.life == context.started.wall {
-        // A slave of mqcontainer 0.1.0 does not confirm offset resets, so no response waits for that.
+        // A slave that does not confirm offset resets is not waited for.
         let offset_resets = command.ext.get(OFFSET_RESETS_FIELD).and_then(|count| count.parse().ok());
         revisions_from_header(&header, offset_resets.unwrap_or(current.offset_resets))
     } else {

@@ -43,7 +43,7 @@ impl Drop for MasterConnection {
 }
 
 pub(super) enum OpenError {
-    /// The master runs Java or an older release, and will accept no link.
+    /// The master runs Java, and will accept no link.
     Unsupported(String),
     /// The master has refused this link, for example because of this broker's credentials.
     Refused(String),
@@ -152,7 +152,7 @@ impl Calls {
             return Ok(());
         }
         Err(OpenError::Unsupported(format!(
-            "its master at {} accepts no forwarded requests, as with Java or mqcontainer 0.1.1",
+            "its master at {} accepts no forwarded requests, as with Java",
             master.remote()
         )))
     }

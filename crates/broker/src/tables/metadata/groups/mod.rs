@@ -94,7 +94,7 @@ impl CommittedGroups {
         let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = self.to_table(page);
         let is_last = self.configs.is_last_page(page);
         let change_records = Some(self.configs.records.for_page(subscription_group_table.keys(), is_last));
-        // Java and mqcontainer 0.1.0 also keep modes for groups that are not in the table, such as `%LMQ%` groups.
+        // Java also keeps modes for groups that are not in the table, such as `%LMQ%` groups.
         let is_in_page = |group: &str| {
             subscription_group_table.contains_key(group) || is_last && !self.configs.entries.contains_key(group)
         };
@@ -133,7 +133,7 @@ pub struct GroupsFile {
     forbidden_table: BTreeMap<String, BTreeMap<String, i32>>,
     /// The groups by name.
     pub subscription_group_table: BTreeMap<String, SubscriptionGroupConfig>,
-    /// An mqcontainer extension, which Java and mqcontainer 0.1.0 lack.
+    /// An mqcontainer extension, which Java lacks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub change_records: Option<ChangeRecords>,
     /// An extension like `change_records`.

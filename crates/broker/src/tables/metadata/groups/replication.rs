@@ -74,8 +74,8 @@ impl Groups {
         adoption
     }
 
-    /// Adopts the request modes of a master that runs Java or mqcontainer 0.1.0. Such a master never deletes a mode, so
-    /// an empty table is ignored. The returned computation frees the table that is no longer needed.
+    /// Adopts the request modes of a master that runs Java. Such a master never deletes a mode, so an empty table is
+    /// ignored. The returned computation frees the table that is no longer needed.
     pub(crate) fn adopt_request_modes(&mut self, mut master: RequestModes) -> Computation<()> {
         if master.count() > 0 && master.source_hash != self.request_modes.source_hash {
             std::mem::swap(&mut self.request_modes, &mut master);
