@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::codes::request;
 use mqcontainer_proxy::api::ClientType;
 use serde_json::json;
 
@@ -125,15 +125,11 @@ async fn a_grpc_consumer_gets_all_that_follows_its_start_and_keeps_its_group_wit
     cluster.create_topic(TOPIC, "NORMAL", 1, READ_WRITE).await;
     let (producer, consumer) = (cluster.client("producer").await, cluster.client("consumer").await);
     producer.send(grpc::message("old")).await;
-    let query =
-        command(request::QUERY_CONSUMER_OFFSET, &[("consumerGroup", GROUP), ("topic", TOPIC), ("queueId", "0")]);
-    until("the topic has a history", || async {
-        cluster.admin.call_any_code(&cluster.brokers[0], query.clone()).await.unwrap().code == response::QUERY_NOT_FOUND
-    })
-    .await;
+    // A group also gets what was stored in the millisecond of its start.
+    tokio::time::sleep(Duration::from_millis(10)).await;
     let telemetry = consumer.open_telemetry(grpc::consumer_settings(ClientType::SimpleConsumer)).await;
-    assert_eq!(traces(&cluster.admin, &cluster.brokers[0], GROUP).await, [true; 3]);
     producer.send(grpc::message("new")).await;
+    until_traces(&cluster.admin, &cluster.brokers, GROUP, true).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(&consumer.next_message(&grpc::simple_poll(HOUR)).await.body[..], b"new");
     drop((telemetry, consumer));

@@ -22,6 +22,7 @@ mod findings;
 pub mod fleet;
 mod forwarded_creation;
 mod full_disk;
+mod group_starts;
 mod http_endpoints;
 mod java_settings;
 mod large_tables;
