@@ -196,7 +196,7 @@ impl TimerCheckpointFile {
 
     /// Returns the checkpoint to use when the timer log has to be rebuilt.
     pub(super) fn without_timer_log(mut self, queues: &QueueTable) -> TimerCheckpointFile {
-        let end = queues.get(WHEEL_TIMER, QueueId(0)).map(|queue| queue.range().max).unwrap_or_default();
+        let end = queue_end(queues);
         self.external_progress.cap_offsets_at(end);
         self.inexact_ranges.processed_as_acting_master.cap_offsets_at(end);
         let java = TimerCheckpoint { log_flushed: 0, queue_offset: 0, master_queue_offset: 0, ..self.java };
@@ -235,11 +235,23 @@ pub(crate) fn invalidate_timer_log_if_stale(
     // the wheel nor a Java broker that later opens this store relies on positions in the missing timer log.
     let is_used = checkpoint.external_progress != TimerProgress::default() || checkpoint.java.log_flushed > 0;
     let lacks_timer_log = is_used && !disk.exists(&store.root.join(timer_log::DIR_NAME));
-    if checkpoint.commit_log_end > end || lacks_timer_log {
+    if checkpoint.commit_log_end > end || lacks_timer_log || is_java_checkpoint_beyond_queue(store, queues, disk)? {
         checkpoint.without_timer_log(queues).save(store, disk)
     } else {
         Ok(())
     }
+}
+
+/// Loading limits such a checkpoint only in memory, which no longer works once new timers have arrived.
+fn is_java_checkpoint_beyond_queue(store: &StoreOptions, queues: &QueueTable, disk: &dyn Disk) -> Result<bool, Error> {
+    let bytes = read_if_exists(disk, &path(store))?.unwrap_or_default();
+    let is_beyond =
+        TimerCheckpoint::decode(&bytes).is_some_and(|(java, _)| java.master_queue_offset > queue_end(queues).0);
+    Ok(is_beyond && TimerCheckpointFile::decode(&bytes).is_none())
+}
+
+fn queue_end(queues: &QueueTable) -> QueueOffset {
+    queues.get(WHEEL_TIMER, QueueId(0)).map(|queue| queue.range().max).unwrap_or_default()
 }
 
 fn path(store: &StoreOptions) -> PathBuf {

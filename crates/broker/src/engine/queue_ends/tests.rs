@@ -4,6 +4,7 @@
 
 use std::fs;
 
+use mqcontainer_protocol::body::timer::TimerCheckpoint;
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
 
@@ -79,6 +80,18 @@ fn a_copied_delay_offset_hides_no_delayed_message_after_a_crash() {
     send(&mut broker, "t", "c", &[("DELAY", "1")]);
     let mut broker = broker.restart_with_config("");
     advance_seconds(&mut broker, 3);
+    assert_eq!(bodies(&broker, "t"), "abc");
+}
+
+#[test]
+fn a_copied_timer_checkpoint_hides_no_timer() {
+    let broker = start_with_copied_offsets("", &[], 0);
+    let last_read = broker.now.wall.plus(60_000);
+    let copied = TimerCheckpoint { last_read, queue_offset: 50, master_queue_offset: 50, ..Default::default() };
+    fs::write(broker.machine.core.context.config.store.config_dir().join("timercheck"), copied.encode()).unwrap();
+    let mut broker = broker.restart_with_config("");
+    send(&mut broker, "t", "c", &[("TIMER_DELAY_SEC", "2")]);
+    advance_seconds(&mut broker, 5);
     assert_eq!(bodies(&broker, "t"), "abc");
 }
 
