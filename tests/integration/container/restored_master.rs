@@ -210,6 +210,34 @@ async fn a_master_that_lost_power_names_the_command_that_ends_its_wait_for_a_sla
 }
 
 #[apply(simulated_test!)]
+async fn a_master_that_cannot_fetch_the_longer_log_of_its_slave_waits_until_that_is_given_up() -> TestResult<()> {
+    let mut group = Group::master_and_slave("").await?;
+    TestClient::new().send(&group.master().await, TOPIC, "old").await?;
+    group.back_up_first_replica().await?;
+    group.expire_logs(&group.master().await).await;
+    // A snapshot keeps the inode by which a copy is recognized, and looks like a crash.
+    let return_to_snapshot = |store: &Path| -> TestResult<()> {
+        let snapshot = store.with_file_name("backup");
+        fs::remove_dir_all(snapshot.join("owner"))?;
+        fs::rename(store.join("owner"), snapshot.join("owner"))?;
+        fs::write(snapshot.join("abort"), "1")?;
+        fs::remove_dir_all(store)?;
+        Ok(fs::rename(snapshot, store)?)
+    };
+    group.restart_after(0, return_to_snapshot).await?;
+    for _ in 0..6 {
+        tokio::time::sleep(Duration::from_secs(11)).await;
+        group.until_readyz(0, 503, "broker forget a --id 1").await;
+    }
+
+    group.stop_replica(1).await;
+    group.shell.ok("broker forget a --id 1 --yes");
+    group.until_readyz(0, 200, "serving").await;
+    group.stop().await;
+    Ok(())
+}
+
+#[apply(simulated_test!)]
 async fn the_master_refuses_clients_until_it_gives_way_to_its_slave() -> TestResult<()> {
     let mut group = Group::master_and_slave("").await?;
     group.shell.ok(&format!("group create {GROUP}"));
