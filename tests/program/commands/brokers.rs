@@ -285,6 +285,7 @@ async fn only_the_stopped_replicas_of_a_lost_host_are_forgotten() -> TestResult<
     })
     .await;
     assert_eq!(shell.json("broker forget-host 127.0.0.2 --yes"), json!([]));
+    assert_eq!(shell.json("broker forget-host 127.0.0.1 --yes --cluster other"), json!([]));
     assert_eq!(column(&shell.json("broker forget-host 127.0.0.1 --yes"), "name"), json!(["g"]));
     shell.ok("status --wait 60s --brokers 2");
     Ok(())

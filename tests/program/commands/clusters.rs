@@ -63,10 +63,13 @@ const QUERIES: [&str; 17] = [
 /// The commands with other tests here. The names of brokers are unique at a NameServer.
 const TESTED_SEPARATELY: [&str; 3] = ["broker", "definitions copy", "bench"];
 
+fn table(name: &str, port: u16, cluster: &str) -> String {
+    format!("{}brokerClusterName = '{cluster}'\n", broker_table(name, port))
+}
+
 /// Starts both clusters, and also returns the addresses of `a` and `b`.
 async fn two_clusters() -> TestResult<(TestContainer, Shell, [String; 2])> {
     let ports = [free_port(), free_port()];
-    let table = |name, port, cluster| format!("{}brokerClusterName = '{cluster}'\n", broker_table(name, port));
     let (running, shell) = start(&(table("a", ports[0], "shop") + &table("b", ports[1], "finance")), 2).await?;
     Ok((running, shell, ports.map(|port| format!("127.0.0.1:{port}"))))
 }
@@ -185,6 +188,31 @@ async fn a_name_that_only_one_cluster_has_needs_no_selection() -> TestResult<()>
     assert_eq!(shell.ok("group delete g --yes"), "Deleted group g on a.\n");
     assert_eq!(shell.ok("topic delete events --yes"), "Deleted topic events on a.\n");
     shell.run("group delete g --yes").expect(FAILED, "group g does not exist");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_outage_of_one_cluster_does_not_redirect_a_change_to_the_other() -> TestResult<()> {
+    let (first, shell) = start(&table("a", free_port(), "shop"), 1).await?;
+    let finance = first.start_peer(&table("b", free_port(), "finance"), |env| env).await?;
+    shell.ok("status --wait 60s --brokers 2");
+    for cluster in ["shop", "finance"] {
+        for line in ["topic create events", "group create g", "user create u"] {
+            shell.ok(&format!("{line} --cluster {cluster}"));
+        }
+    }
+    finance.stop().await;
+    for line in [
+        "topic delete events --yes",
+        "group delete g --yes",
+        "user delete u --yes",
+        "topic create new",
+        "send events x",
+        "send new x",
+    ] {
+        shell.run(line).expect(FAILED, AMBIGUOUS);
+    }
+    assert_eq!(shell.ok("topic delete events --yes --cluster shop"), "Deleted topic events on a.\n");
     Ok(())
 }
 

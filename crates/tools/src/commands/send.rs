@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum, value_parser};
+use mqcontainer_admin::internal::Named;
 use mqcontainer_admin::{
     AdminClient, Compression, DECOMPRESSED_BYTES_MAX, MessageCopy, NewMessage, Producer, Scope, SendReceipt,
 };
@@ -114,6 +115,16 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         // A misspelled cluster would look like a missing topic.
         admin.replica_groups_in(&Scope::default()).await?;
     }
+    // The route alone would not show that a cluster which is down has the topic too.
+    let admin = match admin.in_cluster_of(Named::Topic(&topic), &Scope::default()).await {
+        Err(mqcontainer_admin::Error::NotFound { .. }) => {
+            let _masters = admin.masters_for_creation(&Scope::default()).await?;
+            admin.clone()
+        }
+        // A NameServer whose host is cut off lists no brokers, but may have a usable route.
+        Err(mqcontainer_admin::Error::Unavailable(_)) => admin.clone(),
+        result => result?,
+    };
     let producer = admin.producer(&topic).await?;
     let creates_topic = producer.creates_topic();
     let interruption = Interruption::catch()?;
