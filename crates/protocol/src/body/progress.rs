@@ -55,6 +55,7 @@ pub struct QueueProgress {
     pub max_offset: i64,
     /// The age of the oldest unconsumed message, if there is one.
     pub lag_millis: Option<i64>,
+    /// The lag that the broker has computed, if it could.
     pub computed: Option<ComputedLag>,
 }
 
