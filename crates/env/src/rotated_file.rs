@@ -1,4 +1,7 @@
 //! A log file that is rotated to `name.1`, `name.2`, ... when it is full.
+//!
+//! The crate `file-rotate` cannot replace it: that keeps writing to a file that was moved, and cannot remove a line that a
+//! full disk has cut off.
 
 use std::fs;
 use std::io::{self, Write};
