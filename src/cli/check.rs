@@ -89,8 +89,10 @@ fn check_hosts(
             }
         }
     }
-    for warning in &cluster.contradictions(&configs, host_env) {
-        logs::print_warning(warning);
+    if let Ok(main_file) = file.read(host_env) {
+        for warning in &cluster.contradictions(&configs, main_file, host_env) {
+            logs::print_warning(warning);
+        }
     }
     for (error, hosts) in &hosts_by_error {
         logs::print_error(&format!("{error} (on {})", hosts.join(", ")));

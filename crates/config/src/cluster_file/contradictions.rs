@@ -12,6 +12,7 @@ use crate::checked::{Broker, Config, Peer};
 use crate::controller::PEERS_KEY;
 use crate::error::{Error, SourceLocation};
 use crate::host_env::HostEnv;
+use crate::main_file::MainFile;
 use crate::reachability::may_listen_on;
 use crate::rules::first_shared_port;
 use crate::values::{Value, Values};
@@ -79,6 +80,7 @@ fn is_loopback(machine: &str) -> bool {
 
 struct Review<'a> {
     hosts: &'a [Host],
+    main_file: &'a MainFile,
     host_env: &'a HostEnv,
     /// One line usually affects many hosts and brokers, so only its first warning is kept.
     warnings: BTreeMap<SourceLocation, String>,
@@ -86,11 +88,11 @@ struct Review<'a> {
 
 impl ClusterFile {
     /// Returns warnings about values that contradict other hosts. `configs` are those of the hosts that were loaded.
-    pub fn contradictions(&self, configs: &[Config], host_env: &HostEnv) -> Vec<String> {
+    pub fn contradictions(&self, configs: &[Config], main_file: &MainFile, host_env: &HostEnv) -> Vec<String> {
         let loaded = Vec::from_iter(configs.iter().filter_map(|config| {
             Some(LoadedHost { host: hosts::find(&self.hosts, &config.cluster_host.as_ref()?.name).ok()?, config })
         }));
-        let mut review = Review { hosts: &self.hosts, host_env, warnings: BTreeMap::new() };
+        let mut review = Review { hosts: &self.hosts, main_file, host_env, warnings: BTreeMap::new() };
         for (index, one) in loaded.iter().copied().enumerate() {
             review.check_loopback(one);
             review.check_own_addresses(one);
@@ -109,7 +111,7 @@ impl ClusterFile {
 impl Review<'_> {
     /// Skips a value from the environment, because each host has its own.
     fn warn(&mut self, location: &SourceLocation, text: String) {
-        if !self.warnings.contains_key(location) && !variables::is_used_at(location, self.host_env) {
+        if !self.warnings.contains_key(location) && !variables::is_used_at(location, self.main_file, self.host_env) {
             self.warnings.insert(location.clone(), text);
         }
     }
@@ -215,7 +217,9 @@ impl Review<'_> {
             }
         }
         if let Some(Error::PortCollision { place, port, owner, .. }) = first_shared_port(one.config, other.config)
-            && !other.settings(&[BIND_KEY]).any(|bind| variables::is_used_at(bind.location, self.host_env))
+            && !other
+                .settings(&[BIND_KEY])
+                .any(|bind| variables::is_used_at(bind.location, self.main_file, self.host_env))
         {
             self.warn(&place, format!("{owner}: {both}, and both open port {port}; give each its own address or port"));
         }
