@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
-use mqcontainer_config::{ClusterFile, Config, HostChoice, HostEnv, with_stand_in_secrets};
+use mqcontainer_config::{ClusterFile, Config, HostChoice, HostEnv, MainFile, with_stand_in_secrets};
 use mqcontainer_env::{Bucket, HandshakeLimiter, SystemDisk, SystemEntropy, probe_bucket};
 use mqcontainer_observe::logs;
 
@@ -22,7 +22,7 @@ pub(super) fn check(file: ConfigFile<'_>, skips_bucket: bool) -> ExitCode {
         if !has_host {
             host_env = with_stand_in_secrets(host_env, main_file.text());
         }
-        let warnings = match check_hosts(&cluster, file, has_host, &host_env) {
+        let warnings = match check_hosts(&cluster, main_file, file, has_host, &host_env) {
             Ok(warnings) => warnings,
             Err(code) => return code,
         };
@@ -63,6 +63,7 @@ pub(super) fn check(file: ConfigFile<'_>, skips_bucket: bool) -> ExitCode {
 /// `has_host`, this machine need not have the files and variables, such as secrets, that only other hosts use.
 fn check_hosts(
     cluster: &ClusterFile,
+    main_file: &MainFile,
     file: ConfigFile<'_>,
     has_host: bool,
     host_env: &HostEnv,
@@ -78,9 +79,7 @@ fn check_hosts(
             }
             Err(errors) => {
                 for error in errors.0 {
-                    if has_host
-                        && file.read(host_env).is_ok_and(|main_file| error.depends_on_machine(main_file, host_env))
-                    {
+                    if has_host && error.depends_on_machine(main_file, host_env) {
                         logs::print_warning(&format!("the host {name} was not fully checked: {error}"));
                     } else {
                         hosts_by_error.entry(error.to_string()).or_default().push(name);
@@ -89,10 +88,8 @@ fn check_hosts(
             }
         }
     }
-    if let Ok(main_file) = file.read(host_env) {
-        for warning in &cluster.contradictions(&configs, main_file, host_env) {
-            logs::print_warning(warning);
-        }
+    for warning in &cluster.contradictions(&configs, main_file, host_env) {
+        logs::print_warning(warning);
     }
     for (error, hosts) in &hosts_by_error {
         logs::print_error(&format!("{error} (on {})", hosts.join(", ")));
