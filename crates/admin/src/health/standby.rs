@@ -102,7 +102,8 @@ impl AdminClient {
             absent
                 .extend(replicas.map(|(name, at)| Broker::new(cluster.clone(), name.clone(), UNKNOWN_ID, at.clone())));
         }
-        for report in self.fetch_waiting_replicas(&Vec::from_iter(&absent)).await {
+        let reports = self.fetch_absent_replicas(&Vec::from_iter(&absent)).await;
+        for report in health.keep_running(reports) {
             let reason = report.runtime.as_ref().ok().and_then(|runtime| runtime.0.get(runtime_key::WAITS_FOR));
             health.add_findings(reason.map(|reason| Finding::warning(Subject::Cluster, format!("{report} {reason}"))));
         }
