@@ -122,7 +122,7 @@ fn a_planned_move_raises_no_alarm() {
                 }
                 observer.ok("status");
             });
-            let result = shell.run(&format!("broker elect a {successor}"));
+            let result = shell.run(&format!("broker elect a {successor} --yes"));
             has_moved.store(true, Ordering::Relaxed);
             result.ok();
         });

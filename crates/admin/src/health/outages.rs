@@ -2,9 +2,9 @@
 
 use mqcontainer_config::advice::Advice;
 
-use super::{Activity, Health, HostHealth, HostState, HostedReplica, Subject};
+use super::{Activity, Health, HostHealth, HostState, Subject};
+use crate::Error;
 use crate::brokers::host_of;
-use crate::{Broker, Error};
 
 impl Health {
     /// Records it if `error` shows that the machine of `address` is reachable, and that nothing listens there.
@@ -33,33 +33,35 @@ impl Health {
     }
 
     fn step_for_outage(&self, name: &str, hosts: &[HostHealth<'_>]) -> String {
-        let mut steps = Vec::new();
+        let (mut steps, mut stopped_at, mut reloads) = (Vec::new(), Vec::new(), Vec::new());
         for host in hosts {
-            let replicas = host.replicas.iter().filter(|replica| replica.broker.name == name);
-            steps.extend(replicas.filter_map(|replica| self.step_for_replica(replica, host)));
+            for replica in host.replicas.iter().filter(|replica| replica.broker.name == name) {
+                let address = &replica.broker.address;
+                let place = host.name.map_or_else(|| format!("at {address}"), |it| format!("on host {it} ({address})"));
+                let is_registered = self.brokers.iter().any(|state| state.broker == *replica.broker);
+                match (replica.activity, reload_of(host)) {
+                    (Activity::Master | Activity::Slave, _) => {}
+                    (Activity::Waiting, _) => {
+                        steps.push(format!("The replica {place} runs, and its /readyz says what it waits for."));
+                    }
+                    (Activity::Down, Some(reload)) if !is_registered => {
+                        stopped_at.push(place);
+                        reloads.push(reload.to_string());
+                    }
+                    (Activity::Down, _) => {
+                        steps.push(format!("Read the log of {name} {place}, and start it or replace its host."));
+                    }
+                }
+            }
+        }
+        if !reloads.is_empty() {
+            let (places, commands) = (stopped_at.join(" and "), reloads.join(" and "));
+            steps.push(format!("It was removed or has failed {places}. To start it as the file says, run {commands}."));
         }
         if steps.is_empty() {
             return format!("Start the other replicas of {name}. If they run, their /readyz says what they wait for.");
         }
         steps.join(" ")
-    }
-
-    fn step_for_replica(&self, replica: &HostedReplica<'_>, host: &HostHealth<'_>) -> Option<String> {
-        let Broker { name, address, .. } = replica.broker;
-        let place = match host.name {
-            Some(host) => format!("on host {host} ({address})"),
-            None => format!("at {address}"),
-        };
-        let is_registered = self.brokers.iter().any(|state| state.broker == *replica.broker);
-        Some(match (replica.activity, reload_of(host)) {
-            (Activity::Master | Activity::Slave, _) => return None,
-            (Activity::Waiting, _) => format!("The replica {place} runs, and its /readyz says what it waits for."),
-            (Activity::Down, Some(reload)) if !is_registered => format!(
-                "The replica {place} does not run, but its container does: {reload} starts what its file lists, or says \
-                 why that fails."
-            ),
-            (Activity::Down, _) => format!("Read the log of {name} {place}, and start it or replace its host."),
-        })
     }
 }
 

@@ -177,12 +177,17 @@ impl ClusterState {
         let state = Arc::clone(self);
         let health = Arc::clone(health);
         self.drift_warnings.refresh(&self.env, move || async move {
-            let drift = state.find_drift(&admin, &health).await;
+            let mut drift = state.find_drift(&admin, &health).await;
+            let is_complete = drift.errors.is_empty();
+            // The broker has stopped since the health check. The next one reports that, and also notices its return.
+            drift.errors.retain(
+                |error| !matches!(error, mqcontainer_admin::Error::Unreachable { source, .. } if source.is_refused()),
+            );
             let entries = state.inventory.latest().map_or(0, |inventory| inventory.value.value.items);
             let reuse_time = CollectionCost { brokers: health.brokers.len(), entries }.reuse_time();
             let warnings = mqcontainer_admin::describe_drift(&drift, |kind| !kind.is_access_control());
             // The warning about a failed comparison must not outlast the outage.
-            state.reading(warnings, reuse_time * if drift.errors.is_empty() { DRIFT_REUSE_FACTOR } else { 1 })
+            state.reading(warnings, reuse_time * if is_complete { DRIFT_REUSE_FACTOR } else { 1 })
         });
         let latest = self.drift_warnings.latest_within(FIRST_VALUE_TIMEOUT).await;
         Ok(latest.ok_or(Unavailable::Collecting)?.value.clone())
