@@ -316,6 +316,7 @@ mod tests {
             priority: 0,
             is_in_maintenance: false,
             lacks_data: false,
+            needs_slave: false,
             report: Some(ReplicaReport { life: starts[starts.len() - 1], known_epoch, ..Default::default() }),
             incarnation_report: Some(IncarnationReport {
                 lives: starts.iter().copied().collect(),
