@@ -356,7 +356,8 @@ const checks = {
 
   async longListOfProblems() {
     await openTab('Overview');
-    await page.locator('.health li').nth(3).waitFor();
+    await see('.health li', 'stray3');
+    await see('.health li', /^Host b/);
     await assertLegible(1366, 390);
     await openTab('Topics');
     await see('.health li:last-child', /^and \d+ more$/);
@@ -438,6 +439,7 @@ const checks = {
     await see('.health.error li', /a and c are down.*Start one/);
     assert.doesNotMatch(await page.textContent('.health'), /cut off|check the network/i);
     await untilCount('table.hosts tr.error', 2);
+    await untilCount('.tile .incomplete', 4);
   },
 
   async watchForAlarms() {

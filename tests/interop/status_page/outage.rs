@@ -57,8 +57,11 @@ async fn long_names_hide_nothing() {
     open(&mut browser, &cluster, "a");
     browser.check("longNames", json!({ "broker": broker, "topic": topic, "group": group, "key": key }));
 
-    for (host, name) in [("b", "broker-a"), ("b", "broker-b"), ("c", "broker-c"), ("c", broker)] {
-        cluster.shell().ok(&format!("broker remove {name} {host} --yes"));
+    for number in 0..4 {
+        cluster.shell().ok(&format!("group create {} --broker {broker}", long(&format!("stray{number}"))));
+    }
+    for name in ["broker-a", "broker-b"] {
+        cluster.shell().ok(&format!("broker remove {name} b --yes"));
     }
     browser.check("longListOfProblems", Value::Null);
     cluster.host_mut("a").kill();
@@ -87,6 +90,8 @@ fn the_page_says_what_a_removed_broker_leaves_out() {
         host.run("reload --yes --timeout 60s").ok();
     }
     browser.check("recoveredSearch", Value::Null);
+    cluster.await_ready(12);
+    cluster.shell().ok("broker rebalance");
     browser.check("completeFigures", Value::Null);
 }
 

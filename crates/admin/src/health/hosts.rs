@@ -208,7 +208,9 @@ impl Health {
     }
 
     /// Returns the name of the host that has or advertises this IP address or DNS name.
-    pub(super) fn name_of_host(&self, address: &str) -> Option<&str> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn name_of_host(&self, address: &str) -> Option<&str> {
         let advertises = |host: &&ListedHost| host.replicas.values().any(|it| crate::brokers::host_of(it) == address);
         let host = self.listed_hosts().find(|host| host.address == address);
         host.or_else(|| self.listed_hosts().find(advertises)).map(|host| host.name.as_str())

@@ -51,7 +51,7 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
     let mut findings = local_problems(api, health);
     findings
         .extend(health.findings_by_dead_host().into_iter().filter(|finding| finding.kind != FindingKind::NotChecked));
-    let mut problems = merge_by_machine(findings);
+    let mut problems = merge_by_machine(findings, health);
     match drift {
         Ok(warnings) => problems.extend(warnings),
         Err(reason) => not_checked.push(format!("the definitions have not been compared: {reason}")),
@@ -94,7 +94,7 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
         out_per_second: round_rate(total(|state| state.get_rate)),
         rates_complete: !health.brokers.is_empty()
             && health.brokers.iter().all(|state| state.is_reachable)
-            && health.missing_names().is_empty(),
+            && health.brokers_to_query().errors.is_empty(),
         lag_complete: inventory.as_ref().is_ok_and(|inventory| is_complete(&inventory.value, health)),
         lag_messages: inventory
             .ok()
@@ -107,12 +107,14 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
 }
 
 /// Combines the findings about the failed servers of a machine on which others still respond.
-fn merge_by_machine(findings: Vec<Finding>) -> Vec<Finding> {
+fn merge_by_machine(findings: Vec<Finding>, health: &mqcontainer_admin::Health) -> Vec<Finding> {
     let mut by_host: BTreeMap<String, Vec<Finding>> = BTreeMap::new();
     let mut others = Vec::new();
     for finding in findings {
         match &finding.failed_host {
-            Some(host) => by_host.entry(host.clone()).or_default().push(finding),
+            Some(host) => {
+                by_host.entry(health.name_of_host(host).unwrap_or(host).to_owned()).or_default().push(finding)
+            }
             None => others.push(finding),
         }
     }
@@ -176,6 +178,6 @@ mod tests {
         ];
         let description = "servers on this machine are down: b is missing · a lacks a slave";
         let machine = Finding::problem(Subject::Machine("one".into()), description);
-        assert_eq!(merge_by_machine(findings), [machine, alone, elsewhere]);
+        assert_eq!(merge_by_machine(findings, &mqcontainer_admin::Health::default()), [machine, alone, elsewhere]);
     }
 }

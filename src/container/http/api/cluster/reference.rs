@@ -23,7 +23,7 @@ const OVERVIEW: &[(&str, &str)] = &[
     ("remote_brokers", "The number of registered and missing brokers in other processes."),
     ("in_per_second", "Messages stored per second, including those of system topics."),
     ("out_per_second", "Messages delivered per second."),
-    ("rates_complete", "Whether brokers are registered, none is missing, and all have reported their rates."),
+    ("rates_complete", "Whether every broker name has a master, and all registered replicas have reported their rates."),
     ("lag_messages", "The lag of all consumer groups, without system groups."),
     ("lag_complete", "Whether the master of every broker name has reported its lag."),
     ("disk_used_ratio", "The used share of the fullest commit log disk, from 0 to 1."),
