@@ -45,8 +45,6 @@ async fn a_broker_that_the_consumer_reaches_late_starts_it_when_the_first_did() 
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(offer(&admin, &brokers[1], "live-1").await, Some(1));
     assert_eq!(offer(&admin, &brokers[1], "live-later").await, Some(2));
-    admin.remove_broker(&running.admin, "b0").await?;
-    assert_eq!(offer(&admin, &brokers[1], "live-unknown").await, Some(0), "it may have started on the other broker");
     running.stop().await;
     Ok(())
 }
@@ -77,9 +75,14 @@ async fn a_grpc_consumer_misses_nothing_on_a_broker_that_was_down_at_its_start()
         cluster.admin.call(&address, update_topic(TOPIC, "NORMAL", 1, READ_WRITE)).await.is_ok()
     })
     .await;
-    // Without a history, the broker would offer its whole queue anyway.
-    cluster.admin.send(&address, TOPIC, "old").await?;
+    // Without a history, a broker would offer its whole queue anyway.
+    for broker in [&cluster.brokers[0], &address] {
+        cluster.admin.send(broker, TOPIC, "old").await?;
+    }
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(offer(&cluster.admin, &cluster.brokers[0], "live-1").await, Some(1));
     let dir = other.stop().await;
+    assert_eq!(offer(&cluster.admin, &cluster.brokers[0], "live-2").await, Some(0), "it may have started on the other");
     let consumer = cluster.client("consumer").await;
     let telemetry = consumer.open_telemetry(grpc::consumer_settings(ClientType::SimpleConsumer)).await;
     let other = TestContainer::from_text(dir, &text, (admin, namesrv), |env| env).await?;
