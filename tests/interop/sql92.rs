@@ -17,7 +17,7 @@ const NAMES: [&str; 6] = ["a", "b", "c", "TAGS", "_x$1", "none"];
 
 /// Property values: numbers in the formats that Java prints and parses, and non-numeric values. `-0`, `NaN` and `1d` are
 /// missing, because Java orders `-0` before `0` and takes the other two for numbers.
-const VALUES: [&str; 23] = [
+const VALUES: [&str; 24] = [
     "0",
     "1",
     "5",
@@ -37,6 +37,7 @@ const VALUES: [&str; 23] = [
     "9223372036854775808",
     "true",
     "TRUE",
+    "false",
     "abc",
     "it's",
     "ä",
@@ -207,14 +208,22 @@ fn evaluate_native(expression: &str, properties: &str) -> char {
 }
 
 /// Returns whether a result that differs from Java's does so on purpose, as the documentation of `sql92` lists.
-fn is_deliberate_difference(expression: &str, java: char) -> bool {
+fn is_deliberate_difference(expression: &str, native: char, java: char) -> bool {
     match Filter::parse(expression) {
         Err(error) => {
             ["an operator or the end", "a property where"].iter().any(|start| error.reason.starts_with(start))
         }
         // Java fails on a number of another type than the literal's, and at the first condition that fails.
-        Ok(_) => java == 'e',
+        Ok(_) => java == 'e' || native == 'e' && may_compare_with_boolean(expression),
     }
+}
+
+/// Returns whether `=` or `<>` may have a boolean operand, with which Java compares any text. That takes a literal, a
+/// nested or negated condition, or a chain of operators.
+fn may_compare_with_boolean(expression: &str) -> bool {
+    let text = expression.to_lowercase().replace("<>", "=").replace("<=", "<").replace(">=", ">");
+    let has_boolean = ["true", "false", "(", "not"].iter().any(|word| text.contains(word));
+    text.contains('=') && (has_boolean || text.matches(['=', '<', '>']).count() > 1)
 }
 
 #[test]
@@ -248,7 +257,7 @@ fn expressions_evaluate_as_in_java() {
     for ((seed, (expression, properties)), java) in (first_seed..).zip(&cases).zip(java_results) {
         let native = evaluate_native(expression, properties);
         counts.iter_mut().filter(|(result, _)| *result == java).for_each(|(_, count)| *count += 1);
-        if native != java && !is_deliberate_difference(expression, java) {
+        if native != java && !is_deliberate_difference(expression, native, java) {
             mismatches
                 .push(format!("seed {seed}: Java {java}, mqcontainer {native}: {expression:?} with {properties:?}"));
         }

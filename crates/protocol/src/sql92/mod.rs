@@ -10,6 +10,7 @@
 //!
 //! - Numbers are compared by their exact value (`number.rs`). Java converts a property to the type of the literal, so
 //!   its `a > 1` fails for `1.5` and `3000000000`. `IN` also takes numbers.
+//! - Only `true` and `false` are booleans. Java takes any other text for `FALSE`.
 //! - A failed comparison filters a message out only if the result depends on it. In Java, it also hides what follows
 //!   an `OR`.
 //! - Text after a complete expression, and a property that is used as a condition, are syntax errors. Java accepts

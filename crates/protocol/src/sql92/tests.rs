@@ -151,6 +151,18 @@ fn numbers_are_compared_by_their_exact_value() {
     }
 }
 
+#[test]
+fn only_true_and_false_are_booleans() {
+    for (text, is_false) in [("false", true), ("False ", true), ("true", false), (" TRUE", false)] {
+        assert_eq!(evaluate_for("amount = FALSE", text), Ok(Some(is_false)), "{text}");
+    }
+    for text in ["yes", "0", "flase"] {
+        for expression in ["amount = FALSE", "amount <> TRUE", "NOT (TRUE = amount)"] {
+            assert_eq!(evaluate_for(expression, text), Err(Incomparable), "{expression} with {text}");
+        }
+    }
+}
+
 /// Generates three numbers, each in thousandths and as a text. They are close together, so that they are often equal
 /// and a rounded comparison would confuse them.
 fn neighbors() -> impl Strategy<Value = [(i128, String); 3]> {

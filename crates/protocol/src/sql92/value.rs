@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use super::number::Number;
+use crate::typed_text;
 
 /// A literal, or the value of a subexpression for one message. `T` is the string type, `String` or `&str`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,8 +13,8 @@ pub(super) enum Value<T> {
     Number(Number<T>),
 }
 
-/// The error when a property is compared as a number, but is none. The consumer does not receive the message, unless
-/// the rest of the expression decides that it matches.
+/// The error when a property is compared as a number or a boolean, but is none. The consumer does not receive the
+/// message, unless the rest of the expression decides that it matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a property cannot be converted to the type that it is compared with")]
 pub struct Incomparable;
@@ -45,7 +46,7 @@ pub(super) fn is_equal(left: Value<&str>, right: Value<&str>) -> Result<bool, In
         (Value::Text(left), Value::Text(right)) => left == right,
         (Value::Boolean(left), Value::Boolean(right)) => left == right,
         (Value::Text(text), Value::Boolean(value)) | (Value::Boolean(value), Value::Text(text)) => {
-            text.eq_ignore_ascii_case("true") == value
+            typed_text::boolean(text).ok_or(Incomparable)? == value
         }
         (Value::Boolean(_), Value::Number(_)) | (Value::Number(_), Value::Boolean(_)) => false,
         _ => compare_numeric(left, right)?.is_eq(),
