@@ -67,7 +67,8 @@ impl MessageCopy {
         let is_lite = self.properties.contains_key(key::LITE_TOPIC);
         let is_dropped = |name: &str| {
             DELIVERY_PROPERTIES.contains(&name)
-                || BROKER_PROPERTIES.contains(&name)
+                // Without any of them, a topic that has no lite topics would refuse the copy as a new message.
+                || BROKER_PROPERTIES.contains(&name) && !(is_lite && name == key::CLUSTER)
                 // The queue of a lite topic is named after its parent topic, so the broker derives it again.
                 || is_lite && name == key::INNER_MULTI_DISPATCH
         };

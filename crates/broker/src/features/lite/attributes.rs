@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use mqcontainer_protocol::body::group::SubscriptionGroupConfig;
 use mqcontainer_protocol::body::topic::TopicConfig;
-use mqcontainer_protocol::lite;
 use mqcontainer_protocol::properties::{self, key};
+use mqcontainer_protocol::{lite, topic_name};
 
 use crate::basics::error::Error;
 use crate::tables::metadata::Metadata;
@@ -84,13 +84,27 @@ pub(super) fn lmq_name(parent: &str, name: &str) -> Result<Arc<str>, Error> {
 
 /// If a message for `topic` belongs to a lite topic, records that lite topic's queue in the message's `properties`. The
 /// store then dispatches the message to the queue.
+///
+/// # Errors
+/// The name is invalid, or a new message names a lite topic although its topic has none. A retry, a dead letter or a
+/// forwarded message keeps the property of its original.
 pub(crate) fn set_lite_queue_property(
     topic: &TopicConfig,
     producer_group: &str,
+    was_stored_before: bool,
     properties: &mut String,
 ) -> Result<(), Error> {
     if !is_parent_topic(topic) {
-        return Ok(());
+        let name = &topic.topic_name;
+        let is_copy = was_stored_before || topic_name::is_retry(name) || topic_name::is_dlq(name);
+        if is_copy || properties::get(properties, key::LITE_TOPIC).is_none() {
+            return Ok(());
+        }
+        let reason = format!(
+            "the message names a lite topic, but topic {name} has none; send it to a topic with the attribute \
+             message.type=LITE, or remove the lite topic"
+        );
+        return Err(Error::MessageIllegal { reason });
     }
     // An application may send a resent dead letter on as a new message, which is for all groups.
     if producer_group != lite::TOOLS_PRODUCER_GROUP {

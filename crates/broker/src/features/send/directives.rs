@@ -36,6 +36,11 @@ pub(crate) fn checked_directives<'p>(
             value::check(name, "").map_err(|error| illegal(error.to_string()))?;
         }
         check_header(header, &directives)?;
+        if directives.ordered && properties::get(client_properties, key::PRIORITY).is_some() {
+            let reason = "an ordered message cannot have a priority, because each chooses its queue; remove the message \
+                          group or the priority";
+            return Err(illegal(reason.to_owned()));
+        }
     }
     // Clients raise the level of a retry with each attempt, and rely on the broker to stop at the last one.
     let (level, level_count) = (directives.delay_level, context.config.delay_levels.0.len());

@@ -57,18 +57,17 @@ pub(crate) fn prepare_for_store(
         return Ok(());
     }
     let client_properties = String::from_utf8_lossy(&message.properties);
-    checked_directives(context, header, &client_properties)?;
+    let was_stored_before = checked_directives(context, header, &client_properties)?.has_broker_properties;
     let mut properties = resend::without_stale_properties(context, header, &client_properties)
         .unwrap_or_else(|| client_properties.into_owned());
     let directives = Directives::parse(&properties);
     if begins_transaction(header, &directives)? {
         return Err(Error::MessageIllegal { reason: "a batch cannot contain a transactional message".to_owned() });
     }
-    let delay_level = directives.delay_level;
-    let kind = super::message_kind(&directives, delay_level);
+    let (delay_level, is_ordered) = (directives.delay_level, directives.ordered);
     message.queue =
-        super::queue_for_priority(kind, header.topic, topic_config, &mut properties).unwrap_or(message.queue);
-    set_lite_queue_property(topic_config, header.producer_group, &mut properties)?;
+        super::queue_for_priority(is_ordered, header.topic, topic_config, &mut properties).unwrap_or(message.queue);
+    set_lite_queue_property(topic_config, header.producer_group, was_stored_before, &mut properties)?;
     light_queues::check_dispatch_list(context, header.topic, &properties)?;
     apply_delay_level(schedule, delay_level, &mut message.topic, &mut message.queue, &mut properties);
     message.properties = properties.into();

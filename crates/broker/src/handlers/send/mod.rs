@@ -131,7 +131,7 @@ impl SendHandler<'_> {
         // The response reports this queue, even if the message is stored in a dead letter or internal topic.
         let mut reported_queue = self.send.queue_picker.pick_unless_chosen(header.queue_id, config.write_queue_nums);
         let mut properties = copy_with_room_for_broker_properties(self.context, client_properties);
-        set_lite_queue_property(config, header.producer_group, &mut properties)?;
+        set_lite_queue_property(config, header.producer_group, was_stored_before, &mut properties)?;
         light_queues::check_dispatch_list(self.context, header.topic, &properties)?;
         let dead_letter_queue = redirect_to_dead_letter_queue(
             self.metadata,
@@ -151,9 +151,12 @@ impl SendHandler<'_> {
             complete_properties(&mut self.send.unique_ids, self.context, now, &directives, &mut properties);
         let mut kind = if is_half { MessageKind::Transaction } else { message_kind(&directives, delay_level) };
         if client_properties.contains(key::PRIORITY)
-            && let Some(priority_queue_id) = queue_for_priority(kind, &topic, config, &mut properties)
+            && let Some(priority_queue_id) = queue_for_priority(directives.ordered, &topic, config, &mut properties)
         {
-            (reported_queue, queue, kind) = (priority_queue_id, priority_queue_id, MessageKind::Priority);
+            (reported_queue, queue) = (priority_queue_id, priority_queue_id);
+            if kind == MessageKind::Normal {
+                kind = MessageKind::Priority;
+            }
         }
         let durability = self.ha.required_durability(self.context)?;
         apply_delay_level(self.schedule, delay_level, &mut topic, &mut queue, &mut properties);
@@ -512,16 +515,11 @@ pub(super) fn stored_sys_flag(client_flag: i32, config: &TopicConfig) -> i32 {
 }
 
 /// Returns the queue for a message's priority, even if the topic's message type is not PRIORITY. The queue id equals
-/// the priority, and the last queue also takes all higher priorities. For a FIFO, delayed or transactional message,
-/// removes the priority property and returns `None`.
-fn queue_for_priority(
-    kind: MessageKind,
-    topic: &str,
-    config: &TopicConfig,
-    properties: &mut String,
-) -> Option<QueueId> {
+/// the priority, and the last queue also takes all higher priorities. An ordered message must stay in its queue. A new
+/// one with a priority has been refused, and one that was stored before loses the property.
+fn queue_for_priority(is_ordered: bool, topic: &str, config: &TopicConfig, properties: &mut String) -> Option<QueueId> {
     let priority = value::priority(properties::get(properties, key::PRIORITY)?)?;
-    if kind != MessageKind::Normal {
+    if is_ordered {
         properties::remove(properties, key::PRIORITY);
         return None;
     }

@@ -106,3 +106,31 @@ fn a_message_in_a_batch_gets_its_priority() {
     assert_eq!(send_batch(&mut broker, "", &[("a", ""), ("b", &urgent), ("c", "")]), 0);
     assert_eq!((bodies(&broker, "t"), max_offset(&broker, "t", 1)), ("ac".to_owned(), 1));
 }
+
+#[test]
+fn a_delayed_message_is_delivered_with_its_priority() {
+    for delay in [key::DELAY_TIME_LEVEL, key::TIMER_DELAY_SEC] {
+        let mut broker = broker_with_topic("");
+        let text = properties::from_pairs([(key::PRIORITY, "1"), (delay, "1")]);
+        assert_eq!(broker.produce("t", 0, "a", &text).ext.get("queueId"), Some("1"));
+        assert_eq!(send_batch(&mut broker, "", &[("b", &text)]), 0);
+        assert_eq!(max_offset(&broker, "t", 1), 0);
+        advance_seconds(&mut broker, 3);
+        assert_eq!([0, 1].map(|queue| max_offset(&broker, "t", queue)), [0, 2], "{delay}");
+    }
+}
+
+#[test]
+fn a_priority_or_lite_topic_that_cannot_apply_is_refused_unless_the_message_was_stored_before() {
+    let ordered = properties::from_pairs([(key::PRIORITY, "1"), (key::SHARDING_KEY, "k")]);
+    let lite = properties::from_pairs([(key::LITE_TOPIC, "chat")]);
+    for (mut text, remark) in [(ordered, "cannot have a priority"), (lite, "message.type=LITE")] {
+        let mut broker = broker_with_topic("");
+        assert_refused(&mut broker, request::SEND_MESSAGE_V2, &send_fields("t", "0", &text), remark);
+        assert_eq!(send_batch(&mut broker, "", &[("a", ""), ("b", &text)]), response::MESSAGE_ILLEGAL);
+        assert_eq!(broker.produce("%RETRY%g", 0, "retry", &text).code, 0);
+        properties::set(&mut text, key::CLUSTER, "c");
+        assert_eq!(broker.produce("t", 0, "forwarded", &text).code, 0);
+        assert_eq!(["t", "%RETRY%g"].map(|topic| bodies(&broker, topic)), ["forwarded", "retry"]);
+    }
+}
