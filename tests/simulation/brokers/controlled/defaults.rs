@@ -1,4 +1,4 @@
-//! Runs three replicas and three Controllers on the product's defaults (`brokers/defaults.rs`).
+//! Runs three replicas and three Controllers on the product's defaults (`brokers/defaults/`).
 
 use super::{Controller, Scenario, World, controllers};
 use crate::brokers::defaults::{run_seeds, with_defaults};

@@ -1,4 +1,4 @@
-//! Runs three members on the product's defaults (`brokers/defaults.rs`).
+//! Runs three members on the product's defaults (`brokers/defaults/`).
 
 use super::member::peers;
 use super::scenario::Scenario;

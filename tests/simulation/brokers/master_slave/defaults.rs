@@ -1,4 +1,4 @@
-//! Runs a master and its slave on the product's defaults (`brokers/defaults.rs`).
+//! Runs a master and its slave on the product's defaults (`brokers/defaults/`).
 
 use super::*;
 use crate::brokers::damage::Roles;

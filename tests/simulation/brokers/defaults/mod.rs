@@ -1,8 +1,11 @@
 //! A group whose configuration has no key beyond its topology, so that it runs on the product's defaults. Only its files
 //! are smaller. Each HA mode runs it under power failures, full disks and the damage of `damage/`.
 //!
-//! The check excuses nothing: in the end, every replica serves every message that got SEND_OK. No group consumes them,
-//! so a full disk may delete none.
+//! The check excuses nothing: a slow group receives every message that got SEND_OK, and no replica deletes one before the
+//! group has committed it. `damage/` relies on a replica that keeps all its files, so the seeds alternate: with damage,
+//! the group commits no progress, and without, a full disk deletes what it has consumed.
+
+mod consumer;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -22,21 +25,24 @@ use crate::brokers::load::TOPIC;
 use crate::disk::Crash;
 use crate::runner;
 use crate::support::rng::SeededRng;
+use consumer::Group;
 
-const SEEDS: u64 = 30;
+const SEEDS: u64 = 40;
 /// The length of the fault phase. It spans several checks of the disk usage.
 const FAULTS_MILLIS: i64 = 90_000;
 /// The longest time for which a host stays down. It exceeds the timeouts after which a replica might be given up.
 const OUTAGE_MILLIS_MAX: u64 = 60_000;
 const QUEUES: i32 = 2;
 
-const SITUATIONS: [&str; 6] = [
+const SITUATIONS: [&str; 8] = [
     "power failures",
     "power failures of all hosts",
     "long outages",
     "disks nearly full",
     "disks without space",
     "damaged logs",
+    "consumed messages deleted early",
+    "backlogs at the end of the faults",
 ];
 
 /// A message that got SEND_OK.
@@ -57,7 +63,7 @@ where
     let mut coverage = Coverage::default();
     let count = runner::run_seeds(SEEDS, |seed| {
         let mut cluster = with_defaults(new_cluster(seed), &topology);
-        run(&mut cluster, SeededRng::new(seed ^ 0xDEFA_0175))?;
+        run(&mut cluster, SeededRng::new(seed ^ 0xDEFA_0175), seed % 2 == 0)?;
         coverage.add(&cluster.coverage);
         Ok(())
     });
@@ -75,7 +81,7 @@ pub fn with_defaults<M: Mode>(mut cluster: Cluster<M>, topology: impl Fn(&Cluste
     cluster
 }
 
-fn run<M: Mode>(cluster: &mut Cluster<M>, mut rng: SeededRng) -> Result<(), String>
+fn run<M: Mode>(cluster: &mut Cluster<M>, mut rng: SeededRng, injects_damage: bool) -> Result<(), String>
 where
     Cluster<M>: DamagedGroup,
 {
@@ -83,8 +89,15 @@ where
     let roles = cluster.reference.get_or_insert_with(|| Reference::new(drawn_roles)).roles;
     let ledger = Ledger::default();
     produce(cluster, Rc::clone(&ledger));
+    let group = Group::start(cluster, !injects_damage);
+    let has_caught_up = || ledger.borrow().iter().rev().all(|it| it.offset < group.borrow().next(it.queue));
     cluster.schedule(5_000, inject_faults);
-    damage::inject(cluster, roles, rng, FAULTS_MILLIS)?;
+    if injects_damage {
+        damage::inject(cluster, roles, rng, FAULTS_MILLIS)?;
+    } else {
+        cluster.run_until(cluster.now + FAULTS_MILLIS);
+    }
+    cluster.coverage.record_times("backlogs at the end of the faults", (!has_caught_up()).into());
     let has_damage = cluster.reference.as_ref().is_some_and(Reference::has_damage);
     cluster.coverage.record_times("damaged logs", has_damage.into());
 
@@ -92,29 +105,43 @@ where
     cluster.processes.iter_mut().for_each(|process| process.down_until = 0);
     cluster.end_faults();
     cluster.wait_until("a send succeeds", |_| has_send_after_faults(&ledger));
-    damage::repair(cluster, check_converged)?;
+    if injects_damage {
+        damage::repair(cluster, check_converged)?;
+    }
+    cluster.wait_until("the group has caught up", |_| has_caught_up());
+    cluster.wait_until("the logs converge", |cluster| check_converged(cluster).is_ok());
 
-    cluster.coverage.record_times("messages checked", ledger.borrow().len() as u64);
+    let (ledger, group) = (ledger.borrow(), group.borrow());
+    cluster.coverage.record_times("messages checked", ledger.len() as u64);
+    ledger.iter().try_for_each(|message| group.check_received(message))?;
     (0..cluster.members.len()).try_for_each(|member| {
         let view = cluster.store(member).view();
-        let outcome = ledger.borrow().iter().try_for_each(|message| check_served(&view, message));
+        let is_deleted =
+            |it: &&Acknowledged| it.offset < view.queue_range(TOPIC, it.queue).min.min(group.committed(it.queue));
+        let (deleted, kept): (Vec<_>, Vec<_>) = ledger.iter().partition(is_deleted);
+        cluster.coverage.record_times("consumed messages deleted early", deleted.len() as u64);
+        let outcome = kept.into_iter().try_for_each(|message| check_served(&view, message));
         outcome.map_err(|violation| format!("n{member} {violation}"))
     })
+}
+
+/// Returns the replicas that may take themselves for the master.
+fn masters<M: Mode>(cluster: &Cluster<M>) -> Vec<usize> {
+    let leads = |member: &usize| cluster.members[*member].running.as_ref().is_some_and(|it| it.log.accepts_followers);
+    (0..cluster.members.len()).filter(leads).collect()
 }
 
 fn has_send_after_faults(ledger: &Ledger) -> bool {
     ledger.borrow().last().is_some_and(|last| last.at > FAULTS_MILLIS)
 }
 
-/// Sends to every replica that may take itself for the master, until a send has succeeded after the faults.
+/// Sends to every master, until a send has succeeded after the faults.
 fn produce<M: Mode>(cluster: &mut Cluster<M>, ledger: Ledger) {
     if has_send_after_faults(&ledger) {
         return;
     }
-    for member in 0..cluster.members.len() {
-        if cluster.members[member].running.as_ref().is_some_and(|running| running.log.accepts_followers) {
-            (0..=cluster.load_rng.below(3)).for_each(|_| send(cluster, member, Rc::clone(&ledger)));
-        }
+    for member in masters(cluster) {
+        (0..=cluster.load_rng.below(3)).for_each(|_| send(cluster, member, Rc::clone(&ledger)));
     }
     let pause = cluster.load_rng.between(1, 300);
     cluster.schedule(pause, move |cluster| produce(cluster, ledger));
