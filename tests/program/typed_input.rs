@@ -70,6 +70,7 @@ fn errors_show_an_accepted_form() {
         check("c.toml", &format!("[[broker]]\nbrokerName = 'a'\n{line}\n")).expect(1, advice);
     }
     check("b.conf", "brokerName=a\nlistenPort=10911 # default").expect(1, "move it to a line of its own");
+    check("b.conf", "brokerName=a\nstorePathRootDir\u{a0}=store").expect(1, "no-break");
     run_with_file("unused", "", "bench colocated --broker-counts 1k").expect(2, "such as 10000");
     for line in ["check\u{a0}--keys", "check –keys"] {
         run_with_file("unused", "", line).expect(2, "retype it");
@@ -81,7 +82,6 @@ fn values_that_probably_mean_something_else_get_a_warning() {
     for (line, warning) in [
         ("storePathRootDir=\"store\"", "the quotes are part of the value"),
         ("storePathCommitLog=log # fast disk", "the comment is part of the value"),
-        ("storePathRootDir\u{a0}=store", "no-break"),
         ("enableDLedgerCommitLog=true", "Java ignores this key too, did you mean enableDLegerCommitLog"),
     ] {
         check("b.conf", &format!("brokerName=a\n{line}\n")).expect(0, warning);

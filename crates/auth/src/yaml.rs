@@ -86,6 +86,9 @@ impl<'a> Node<'a> {
         if text.contains('\0') {
             check_decoded(text, 1)?;
         }
+        if let Some(index) = text.lines().position(|line| line.starts_with("```")) {
+            return Err(YamlError { line: index + 1, reason: "remove this line, which is Markdown".to_owned() });
+        }
         let mut reader = Reader { events: Parser::new_from_str(text), anchors: BTreeMap::new(), expanded_bytes: 0 };
         let mut root = Rc::new(Node { line: 1, content: Content::Map(Vec::new()) });
         while let Some(Measured { node, .. }) = reader.next_node(0)? {

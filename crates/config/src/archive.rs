@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use http::Uri;
-use mqcontainer_env::{AccessKey, BucketCredentials, BucketOptions, InstanceCredentials, decode_text};
+use mqcontainer_env::{AccessKey, BucketCredentials, BucketOptions, InstanceCredentials, decode_pem};
 use mqcontainer_protocol::host_port::HostPort;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -222,7 +222,7 @@ fn credentials(values: &Values, host_env: &HostEnv) -> Result<BucketCredentials,
 
 fn check_ca_file(values: &Values, host_env: &HostEnv) -> Result<(), Error> {
     let Some(path) = values.optional_path("ca_file") else { return Ok(()) };
-    let text = decode_text(&read(&path, values.location("ca_file"), host_env)?);
+    let text = decode_pem(&read(&path, values.location("ca_file"), host_env)?);
     match CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>() {
         Ok(certificates) if !certificates.is_empty() => Ok(()),
         _ => Err(invalid(values, "ca_file", "must contain certificates in PEM format")),

@@ -74,7 +74,7 @@ pub fn plain_json(text: &str) -> Cow<'_, str> {
 }
 
 /// Decodes a YAML file, and replaces the special spaces where YAML requires ordinary ones: in the indentation, after a
-/// list's dash, and after the first colon of a line.
+/// list's dash, and around the first colon of a line.
 pub fn yaml_text(content: &[u8]) -> String {
     let mut plain = String::with_capacity(content.len());
     for line in decode_text(content).split_inclusive('\n') {
@@ -82,8 +82,16 @@ pub fn yaml_text(content: &[u8]) -> String {
         // A space without width does not indent.
         let indentation = line[..line.len() - rest.len()].chars().filter(|it| it.is_ascii() || it.is_whitespace());
         plain.extend(indentation.map(|it| if it.is_ascii() { it } else { ' ' }));
-        match rest.split_once(':').filter(|(_, value)| value.starts_with(is_special_space)) {
-            Some((key, value)) => plain.extend([key, ": ", value.trim_start_matches(is_special_space)]),
+        let has_special_space =
+            |(key, value): &(&str, &str)| key.ends_with(is_special_space) || value.starts_with(is_special_space);
+        match rest.split_once(':').filter(has_special_space) {
+            Some((key, value)) => {
+                plain.extend([
+                    key.trim_end_matches(is_special_space),
+                    ": ",
+                    value.trim_start_matches(is_special_space),
+                ]);
+            }
             None => plain.push_str(rest),
         }
     }
@@ -99,6 +107,8 @@ pub fn explain_toml_error(text: &str, error: &toml::de::Error) -> String {
     let is_unquoted = |value: &str| !value.contains(['"', '\'', '[', '{']) && DeValue::parse(value.trim()).is_err();
     let advice = if line.starts_with("```") {
         "; remove this line, which is Markdown"
+    } else if line.starts_with("//") {
+        "; remove this comment, because JSON has none, and those of TOML begin with #"
     } else if line.contains(['“', '”', '‘', '’']) {
         "; use straight quotes, as in key = \"text\""
     } else if line.split_once('=').is_some_and(|(_, value)| is_unquoted(value)) {

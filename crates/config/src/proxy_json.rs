@@ -25,6 +25,10 @@ pub(super) fn parse_json(file: &Arc<Path>, text: &str) -> Result<RawTable, Error
     let location = |line: usize| SourceLocation { file: Arc::clone(file), line: line.max(1) };
     let text = plain_json(&without_comments(text)).into_owned();
     check_decoded(&text, 1).map_err(|error| Error::not_text(file, error))?;
+    if let Some(index) = text.lines().position(|line| line.starts_with("```")) {
+        let message = "remove this line, which is Markdown".to_owned();
+        return Err(Error::Syntax { place: location(index + 1), message });
+    }
     // If both parsers fail, the error of the strict one is reported, because it has the line.
     let object = serde_json::from_str(&text).or_else(|error| json::from_request(text.as_bytes()).map_err(|_| error));
     let object: Map<String, Json> =

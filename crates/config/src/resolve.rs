@@ -73,6 +73,11 @@ pub fn resolve<'a>(
     Some(values)
 }
 
+/// Returns whether `name` looks like a key, but has a space that does not end a key.
+fn has_pasted_space(name: &str) -> bool {
+    name.contains(is_special_space) && name.split(is_special_space).all(str::is_ascii)
+}
+
 /// Returns the last entry for each implemented key, and reports the other keys in `diagnostics`. An unknown key is an
 /// error in TOML, but only a warning in Java's formats.
 fn select_implemented_entries<'a>(
@@ -128,10 +133,11 @@ fn select_implemented_entries<'a>(
         } else if is_java_format && section == Section::Container && Section::Broker.key(name).is_some() {
             const WARNING: &str = "has no effect in a container's file, as in Java; set it in the file of each broker";
             diagnostics.warnings.push(&entry.location, name, WARNING);
-        } else if is_java_format && name.contains(is_special_space) {
-            const WARNING: &str =
-                "ignored, as in Java, because the key has a no-break or similar space; retype the line";
-            diagnostics.warnings.push(&entry.location, name, WARNING);
+        } else if is_java_format && has_pasted_space(name) {
+            // Ignoring the line, as Java does, could leave a port open. Applying it could switch to an empty store.
+            let message = "the key has a no-break or similar space, so Java ignores it; retype the line to apply it, or \
+                           remove it to keep Java's behavior";
+            diagnostics.errors.push(Error::Syntax { place: entry.location.clone(), message: message.to_owned() });
         } else if is_java_format {
             const WARNING: &str = "Java ignores this key too";
             diagnostics.warnings.push_with_suggestion(&entry.location, name, WARNING, section.nearest(name));

@@ -105,7 +105,7 @@ pub use systemd::is_stderr_journal;
 pub use systemd::{Notification, notify_systemd, systemd_watchdog_timeout};
 pub use tasks::{Computation, ComputePool, INLINE_ITEMS_MAX, Panicked, TaskKind, Tasks, let_others_run};
 pub use tasks::{ComputeQueue, CpuUsage, WaitingThreads, let_sockets_be_polled};
-pub use text::{MARK_BYTES_MAX, TextError, check_decoded, decode_exact_text, decode_text, split_utf8_mark};
+pub use text::{MARK_BYTES_MAX, TextError, check_decoded, decode_exact_text, decode_pem, decode_text, split_utf8_mark};
 pub use tls::TLS_FIRST_BYTE;
 pub use tls::{
     ClientAuth, HandshakeLimiter, KeyPassword, TlsAlgorithms, TlsClient, TlsClientOptions, TlsError, TlsFiles,

@@ -47,6 +47,12 @@ pub fn decode_exact_text(content: &[u8]) -> Result<String, TextError> {
     Ok(text)
 }
 
+/// Decodes a PEM file, without the indentation and the no-break spaces that it has in a web page.
+#[must_use]
+pub fn decode_pem(content: &[u8]) -> String {
+    decode_text(content).lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" ") + "\n").collect()
+}
+
 /// Checks a part of a decoded file, which begins at `first_line`.
 ///
 /// # Errors

@@ -82,7 +82,7 @@ async fn a_user_has_one_password_on_all_masters() -> TestResult<()> {
     assert_eq!(run_as_root(&format!("{create} --broker a"), "first\n").ok(), "Created user app on a.\n");
     run_as_root("user create app --super", "").expect(FAILED, "user app exists on a");
     run_as_root("user update app --enabled true", "").expect(INCOMPLETE, "does not exist on b");
-    assert_eq!(run_as_root(create, "first").ok(), "Created user app on b.\nNo change to user app on a.\n");
+    assert_eq!(run_as_root(create, "first \n \n").ok(), "Created user app on b.\nNo change to user app on a.\n");
     send("first").ok();
 
     std::fs::write(running.file("password"), "second\r\n")?;

@@ -62,11 +62,25 @@ fn only_comments_may_be_in_another_encoding() {
 }
 
 #[test]
+fn what_remains_of_a_web_page_is_named_with_its_line() {
+    for (main, text, expected) in [
+        (BROKER, "brokerName=b\nstorePathRootDir\u{a0}=\u{a0}/data\n", "file:2: the key has a no-break"),
+        (BROKER, "brokerName=b\n\u{200b}aclEnable=true\n", "file:2: the key has a no-break"),
+        (PROXY, "```json\n{}\n```\n", "file:1: remove this line, which is Markdown"),
+        ("// comment\n[namesrv]\n", "", "remove this comment"),
+    ] {
+        let error = load(main, text.as_bytes()).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
 fn yaml_may_be_pasted_and_have_comments_in_another_encoding() {
-    let pasted = "a:\r\n\u{a0}\u{a0}-\u{a0}b:\u{a0}c\u{a0}d\r\n\u{200b}e: f";
+    let pasted = "a:\r\n\u{a0}\u{a0}-\u{a0}b:\u{a0}c\u{a0}d\r\n\u{200b}e\u{a0}:\u{a0}f";
     assert_eq!(yaml_text(pasted.as_bytes()), "a:\n  - b: c\u{a0}d\ne: f");
     let error_of = |content: &[u8]| Node::parse(&yaml_text(content)).err().map(|error| error.to_string());
     assert_eq!(error_of(b"# \xd6\xd0\na: b\n"), None);
     assert!(error_of(b"a: b\nsecretKey: caf\xe9\n").unwrap().starts_with("line 2: not UTF-8"));
+    assert_eq!(error_of(b"```yaml\na: b\n```").unwrap(), "line 1: remove this line, which is Markdown");
     assert!(error_of(&utf16("a: b\n")).unwrap().starts_with("line 1: has a zero byte"));
 }

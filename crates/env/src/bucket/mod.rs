@@ -32,7 +32,7 @@ use self::failure::{Failure, root_cause};
 use self::http::{Connector, Service};
 use self::listing::{Cursor, Page};
 use self::retry::Retries;
-use super::{Disk, Entropy, ObjectEntry, ObjectPage, ObjectStore, SystemDisk, SystemEntropy, decode_text};
+use super::{Disk, Entropy, ObjectEntry, ObjectPage, ObjectStore, SystemDisk, SystemEntropy, decode_pem};
 
 pub use options::{AccessKey, BucketCredentials, BucketOptions, InstanceCredentials};
 pub use probe::probe_bucket;
@@ -128,7 +128,7 @@ fn client_options(options: &BucketOptions) -> io::Result<ClientOptions> {
     let unusable = |reason: String| io::Error::other(format!("cannot use ca_file {}: {reason}", path.display()));
     let pem = SystemDisk.read(path).map_err(|error| unusable(error.to_string()))?;
     let certificates =
-        Certificate::from_pem_bundle(decode_text(&pem).as_bytes()).map_err(|error| unusable(root_cause(&error)))?;
+        Certificate::from_pem_bundle(decode_pem(&pem).as_bytes()).map_err(|error| unusable(root_cause(&error)))?;
     Ok(certificates.into_iter().fold(client_options, ClientOptions::with_root_certificate))
 }
 

@@ -14,7 +14,7 @@ use x509_parser::public_key::PublicKey;
 
 use super::files::TlsFileContents;
 use super::{KeyPassword, TlsError, TlsIdentity};
-use crate::decode_text;
+use crate::decode_pem;
 
 /// The smallest RSA key that rustls signs or verifies with.
 const RSA_BITS_MIN: usize = 2048;
@@ -26,7 +26,7 @@ pub(super) fn parse_certificate<'a>(certificate: &'a CertificateDer<'_>) -> Opti
 
 /// Returns the certificates of a PEM file. Fails if there are none.
 pub(super) fn certificates(path: &Path, content: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(decode_text(content).as_bytes()).collect();
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(decode_pem(content).as_bytes()).collect();
     let certificates = certificates.map_err(|_| TlsError::file(path, "the PEM text is incomplete or corrupt"))?;
     if certificates.is_empty() {
         let file = path.display();
@@ -81,7 +81,7 @@ fn private_key(
     content: &[u8],
     password: Option<&KeyPassword>,
 ) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let text = decode_text(content);
+    let text = decode_pem(content);
     if text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err(obsolete_encryption(path, "OpenSSL's traditional PEM encryption"));
     }
@@ -128,10 +128,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pem_files_may_be_saved_on_windows() {
+    fn pem_files_may_be_pasted_and_saved_on_windows() {
         let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let pem = generated.cert.pem() + &generated.signing_key.serialize_pem();
-        let text = format!("\u{feff}{}", pem.replace('\n', "\r\n"));
+        let text = format!("\u{feff}{}", pem.replace(' ', "\u{a0}").replace('\n', "\r\n  "));
         let utf16 = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
         for content in [text.into_bytes(), utf16] {
             assert_eq!(certificates(Path::new("a"), &content).unwrap(), [generated.cert.der().clone()]);

@@ -97,8 +97,7 @@ pub(super) struct Line {
 /// Parses one line. The fields `id`, `tag`, `keys` and `message_group` take precedence over the properties that they
 /// repeat, so that a filter such as `jq` can change them.
 pub(super) fn parse_line(line: &[u8]) -> Result<Line, String> {
-    let line = mqcontainer_env::decode_exact_text(line).map_err(|error| error.reason)?;
-    let line = plain_json(&line);
+    let line = plain_json(str::from_utf8(line).map_err(|_| "it is not UTF-8")?);
     let fields: TypedFields = serde_json::from_str(&line).map_err(|error| error.to_string())?;
     let mut sources = BTreeMap::new();
     for (name, source) in JsonSource::parse(&line).map_err(|error| error.to_string())?.members() {

@@ -224,8 +224,9 @@ fn read_password(path: &Path) -> Result<Secret, Error> {
     };
     let content = content.map_err(|error| invalid(&error.to_string()))?;
     let text = decode_exact_text(&content).map_err(|error| invalid(&error.to_string()))?;
-    match text.trim_end_matches('\n') {
-        text if text.trim().is_empty() => Err(invalid("it is empty")),
+    // A server also trims the file of a secret, which may be this one.
+    match text.trim() {
+        "" => Err(invalid("it is empty")),
         text if text.len() <= SECRET_BYTES_MAX && !text.contains(char::is_control) => Ok(Secret::new(text)),
         _ => Err(invalid(&format!("expected one line of text with at most {SECRET_BYTES_MAX} bytes"))),
     }
