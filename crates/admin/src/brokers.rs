@@ -275,8 +275,7 @@ impl AdminClient {
 
     /// Like [`AdminClient::masters`], for creating something. Fails if there are several clusters, even if only one runs,
     /// and neither a cluster nor brokers are selected.
-    #[doc(hidden)]
-    pub async fn masters_for_creation(&self, scope: &Scope) -> Result<Partial<Vec<Broker>>, Error> {
+    pub(super) async fn masters_for_creation(&self, scope: &Scope) -> Result<Partial<Vec<Broker>>, Error> {
         let membership = self.membership_in(scope, None).await?;
         if scope.brokers.is_empty() {
             only_cluster("the new name", membership.clusters())?;

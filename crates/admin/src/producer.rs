@@ -177,10 +177,7 @@ impl AdminClient {
     /// Like [`AdminClient::producer`]. With `may_span_clusters`, it uses the whole route, as RocketMQ's clients do.
     #[doc(hidden)]
     pub async fn open_producer(&self, topic: &str, may_span_clusters: bool) -> Result<Producer, Error> {
-        let check_clusters = |route: &TopicRouteData| match may_span_clusters {
-            true => Ok(()),
-            false => only_cluster(&format!("topic {topic}"), clusters_of_route(route)).map(drop),
-        };
+        let subject = format!("topic {topic}");
         topic_name::check_topic(topic).map_err(Error::invalid)?;
         // These random bits give the 80-bit prefix of the message ids and the queue at which round-robin starts.
         let [first, second] = [SystemEntropy.next_u64(), SystemEntropy.next_u64()];
@@ -196,7 +193,9 @@ impl AdminClient {
             next_target: usize::from(second as u16),
         };
         if let Some(route) = self.route(topic).await? {
-            check_clusters(&route)?;
+            if !may_span_clusters {
+                only_cluster(&subject, clusters_of_route(&route))?;
+            }
             producer.targets = writable_queues(&route);
             if producer.targets.is_empty() {
                 return Err(Error::Invalid(format!("topic {topic} has no writable queue")));
@@ -207,11 +206,13 @@ impl AdminClient {
         if let Some(missing) = self.membership(Some(topic)).await?.errors().into_iter().next() {
             return Err(missing);
         }
+        if !may_span_clusters {
+            let membership = self.membership(None).await?;
+            only_cluster(&subject, membership.clusters())?;
+        }
         // The topic does not exist yet. Send to only one broker, so that only that broker creates it. This producer
         // then has the same queues as the route that later producers get, so all map a message group to the same queue.
-        let creators = self.route(topic_name::AUTO_CREATE).await?.unwrap_or_default();
-        check_clusters(&creators)?;
-        let candidates = writable_queues(&creators);
+        let candidates = writable_queues(&self.route(topic_name::AUTO_CREATE).await?.unwrap_or_default());
         let Some((creator, _)) = candidates.iter().find(|(broker, _)| broker.is_master()) else {
             let reason = format!(
                 "no registered broker has topic {topic}, and no master has autoCreateTopicEnable; check with \

@@ -15,6 +15,7 @@ use super::diff::changed_fields;
 use super::lenient::{self, Invalid};
 use super::model::{Definition, Definitions, Key, Kind, Snapshot, User};
 use crate::Broker;
+use crate::topic_kind::is_built_in;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Document {
@@ -22,6 +23,8 @@ pub struct Document {
     pub kinds: BTreeSet<Kind>,
     /// Whether the document is the output of Java's `mqadmin exportMetadata`.
     pub is_java_export: bool,
+    /// Whether the document is made of Java's tables, which also list the topics named after a broker and its cluster.
+    lists_built_in_topics: bool,
     variants: BTreeMap<Key, Vec<Variant>>,
 }
 
@@ -104,7 +107,11 @@ impl Document {
     }
 
     fn from_java(tables: JavaTables) -> Result<Document, String> {
-        let mut document = Document { is_java_export: tables.export_time.is_some(), ..Document::default() };
+        let mut document = Document {
+            is_java_export: tables.export_time.is_some(),
+            lists_built_in_topics: true,
+            ..Document::default()
+        };
         document.kinds.extend(tables.topic_config_table.is_some().then_some(Kind::Topic));
         document.kinds.extend(tables.subscription_group_table.is_some().then_some(Kind::Group));
         let topics = tables.topic_config_table.into_iter().flatten();
@@ -203,7 +210,12 @@ impl Document {
             let general = || variants.iter().find(|variant| variant.brokers.is_none());
             variants.iter().find(is_named).or_else(general).map(|variant| variant.definition.clone())
         };
-        let applicable = self.variants.iter().filter(|(key, _)| broker.is_master() || key.kind.is_access_control());
+        let applies = |key: &Key| match key.kind {
+            kind if kind.is_access_control() => true,
+            Kind::Topic if self.lists_built_in_topics && is_built_in(&key.name, broker) => false,
+            _ => broker.is_master(),
+        };
+        let applicable = self.variants.iter().filter(|(key, _)| applies(key));
         applicable.filter_map(|(key, variants)| Some((key.clone(), select(variants)?))).collect()
     }
 

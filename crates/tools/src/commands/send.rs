@@ -117,12 +117,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     }
     // The route alone would not show that a cluster which is down has the topic too.
     let admin = match admin.in_cluster_of(Named::Topic(&topic), &Scope::default()).await {
-        Err(mqcontainer_admin::Error::NotFound { .. }) => {
-            let _masters = admin.masters_for_creation(&Scope::default()).await?;
-            admin.clone()
-        }
-        // A NameServer whose host is cut off lists no brokers, but may have a usable route.
-        Err(mqcontainer_admin::Error::Unavailable(_)) => admin.clone(),
+        // The topic may be new. A NameServer whose host is cut off lists no brokers, but may have a usable route.
+        Err(mqcontainer_admin::Error::NotFound { .. } | mqcontainer_admin::Error::Unavailable(_)) => admin.clone(),
         result => result?,
     };
     let producer = admin.producer(&topic).await?;
