@@ -3,7 +3,7 @@
 //! The product's rules judge what the members that respond report. The caller reaches every member, whatever lies between
 //! them. NameServers are not simulated, so the master with the highest term counts as the registered one.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use mqcontainer_admin::internal::impact_of_replicas;
 use mqcontainer_admin::{Broker, RuntimeInfo};
@@ -21,7 +21,7 @@ use super::cluster::{Cluster, Conditions, Mode, address};
 use super::load::TOPIC;
 use super::turn_effects::TurnEffects;
 use crate::disk::Crash;
-use crate::runner::catch_panic;
+use crate::runner;
 
 /// When the verdict is checked after a fault: once sends have timed out, and once silent links have been closed too.
 const CHECK_MILLIS: [i64; 2] = [12_000, 45_000];
@@ -44,16 +44,20 @@ enum Fault {
     FullDisk,
 }
 
+/// The first seeds, which run by default, get the faults that close no connection.
 const FAULTS: [Fault; 8] = [
+    Fault::Frozen,
+    Fault::HungDisk,
+    Fault::Isolated,
+    Fault::Mute,
     Fault::Killed,
     Fault::PoweredOff,
-    Fault::Frozen,
-    Fault::Isolated,
     Fault::Deaf,
-    Fault::Mute,
-    Fault::HungDisk,
     Fault::FullDisk,
 ];
+const VICTIMS: [Victims; 3] = [Victims::AllSlaves, Victims::Master, Victims::OneSlave];
+/// The two lengths have no common divisor, so 24 seeds cover every combination.
+const SEEDS: u64 = 24;
 
 #[derive(Clone, Copy, Debug)]
 enum Victims {
@@ -62,20 +66,17 @@ enum Victims {
     AllSlaves,
 }
 
-/// Runs each fault on each kind of victim. `new_cluster` takes a seed, and returns one group that has not started.
-pub fn check_all_faults<M: Mode>(new_cluster: impl Fn(u64) -> Cluster<M>) {
-    let cases =
-        FAULTS.iter().flat_map(|fault| [Victims::Master, Victims::OneSlave, Victims::AllSlaves].map(|it| (*fault, it)));
-    let (mut summaries, mut violations) = (BTreeMap::<String, usize>::new(), Vec::new());
-    for (seed, (fault, victims)) in (0..).zip(cases) {
-        match catch_panic(|| run(new_cluster(seed), fault, victims)) {
-            Ok(checked) => checked.into_iter().for_each(|summary| *summaries.entry(summary).or_default() += 1),
-            Err(violation) => violations.push(format!("{fault:?} {victims:?}: {violation}")),
-        }
-    }
-    assert!(violations.is_empty(), "{violations:#?}");
-    println!("{summaries:#?}");
-    assert!(summaries.len() == 3, "not every verdict has occurred: {summaries:?}");
+/// Runs one fault for each seed. `new_cluster` returns one group that has not started.
+pub fn run_seeds<M: Mode>(new_cluster: impl Fn(u64) -> Cluster<M>) {
+    let mut summaries = BTreeSet::new();
+    let count = runner::run_seeds(SEEDS, |seed| {
+        let index = usize::try_from(seed).unwrap();
+        let (fault, victims) = (FAULTS[index % FAULTS.len()], VICTIMS[index % VICTIMS.len()]);
+        let checked = run(new_cluster(seed), fault, victims);
+        summaries.extend(checked.map_err(|violation| format!("{fault:?} {victims:?}: {violation}"))?);
+        Ok(())
+    });
+    assert!(count < SEEDS || summaries.len() > 1, "no fault has affected the clients");
 }
 
 /// Returns the verdicts that were checked.

@@ -27,6 +27,6 @@ fn default_seeds_under_controllers() {
 }
 
 #[test]
-fn verdicts_under_controllers() {
-    verdict::check_all_faults(|seed| with_defaults(new_world(seed), topology));
+fn verdict_seeds_under_controllers() {
+    verdict::run_seeds(|seed| with_defaults(new_world(seed), topology));
 }

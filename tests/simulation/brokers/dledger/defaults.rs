@@ -24,6 +24,6 @@ fn default_seeds_of_a_dledger_group() {
 }
 
 #[test]
-fn verdicts_of_a_dledger_group() {
-    verdict::check_all_faults(|seed| with_defaults(new_world(seed), topology));
+fn verdict_seeds_of_a_dledger_group() {
+    verdict::run_seeds(|seed| with_defaults(new_world(seed), topology));
 }

@@ -28,6 +28,6 @@ fn default_seeds_of_a_master_and_its_slave() {
 }
 
 #[test]
-fn verdicts_of_a_master_and_its_slave() {
-    verdict::check_all_faults(|seed| with_defaults(new_world(seed), topology));
+fn verdict_seeds_of_a_master_and_its_slave() {
+    verdict::run_seeds(|seed| with_defaults(new_world(seed), topology));
 }
