@@ -71,13 +71,14 @@ fn deleting_a_topic_leaves_no_gap_in_a_light_queue() {
 }
 
 /// Stops the store, and leaves its files as a release without light queues would: `QUEUE` is missing, and the
-/// checkpoint has neither the `LMQ1` marker (byte 4088) nor a sum of max offsets (byte 4080) that would reveal the
-/// missing queue.
+/// checkpoint lacks the `LMQ1` marker (byte 4088). Its sum of max offsets (byte 4080) counts only the topic `t`.
 fn stop_as_earlier_release(world: &mut World) {
+    world.run_until_idle();
+    let sum = range(world, "t").1;
     world.stop();
     world.disk.remove_dir(&path("consumequeue").join(QUEUE)).unwrap();
     let mut checkpoint = world.disk.content(&path("checkpoint")).unwrap();
-    checkpoint[4080..4088].copy_from_slice(&(-1i64).to_be_bytes());
+    checkpoint[4080..4088].copy_from_slice(&sum.to_be_bytes());
     let crc = crc32fast::hash(&checkpoint[4072..4088]);
     checkpoint[4068..4072].copy_from_slice(&crc.to_be_bytes());
     checkpoint[4088..].fill(0);

@@ -224,6 +224,10 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
     let mut broker = TestBroker::with_config(&format!("brokerRole = \"ASYNC_MASTER\"\n{GROUP_CONFIG}"));
     broker.machine.core.metadata.topics.get_or_create(START, "t", 4, false, 0);
     for (queue, offset) in [(0, 5), (1, 7)] {
+        for _ in 0..7 {
+            let message = NewMessage { queue: QueueId(queue), ..new_message(&broker, "t", String::new()) };
+            broker.append_as_replicated(message);
+        }
         broker.machine.core.consumer_state.offsets.commit(START, "t", "g", QueueId(queue), QueueOffset(offset));
     }
     replicate_delayed(&mut broker, "one");
@@ -267,7 +271,7 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
     assert_eq!(take_actions(&mut broker), ["45 to 10.0.0.1:10911"]);
     respond(&mut broker, PreOnlineQuery::DelayOffsets, r#"{"offsetTable":{1:1,2:99}}"#);
     assert_eq!(take_actions(&mut broker), ["43 to 10.0.0.1:10911"]);
-    respond(&mut broker, PreOnlineQuery::ConsumerOffsets, r#"{"offsetTable":{"t@g":{0:6,1:6},"gone@g":{0:9}}}"#);
+    respond(&mut broker, PreOnlineQuery::ConsumerOffsets, r#"{"offsetTable":{"t@g":{0:6,1:6,2:4},"gone@g":{0:9}}}"#);
     assert_eq!(take_actions(&mut broker), ["online"]);
     let offset = |broker: &TestBroker, topic, queue| {
         broker.machine.core.consumer_state.offsets.get(topic, "g", QueueId(queue)).map(|offset| offset.0)
@@ -276,6 +280,7 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
         [offset(&broker, "t", 0), offset(&broker, "t", 1), offset(&broker, "gone", 0)],
         [Some(6), Some(7), None]
     );
+    assert_eq!(offset(&broker, "t", 2), Some(0), "the slave's offset lay beyond the end of the queue");
     // The slave had delivered the first message, so the master delivers only the second.
     broker.advance_millis(1);
     assert_eq!(broker.machine.core.context.view.queue_range("t", QueueId(3)).max, QueueOffset(1));
