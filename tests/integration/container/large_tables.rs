@@ -39,11 +39,11 @@ async fn topics(client: &TestClient, broker: &str) -> BTreeMap<String, TopicConf
     json::from_java::<TopicConfigTable>(&response.body.to_bytes()).unwrap().topic_config_table
 }
 
-/// Returns the number of queues in which group `g` has the consumer offset 7.
+/// Returns the number of queues in which group `g` has the consumer offset 1.
 async fn offset_count(client: &TestClient, broker: &str) -> usize {
     let response = client.call(broker, command(request::GET_CONSUME_STATS, &[("consumerGroup", "g")])).await.unwrap();
     let stats: ConsumeStats = json::from_java(&response.body.to_bytes()).unwrap();
-    stats.offset_table.values().filter(|offsets| offsets.consumer_offset == 7).count()
+    stats.offset_table.values().filter(|offsets| offsets.consumer_offset == 1).count()
 }
 
 #[apply(simulated_test!)]
@@ -60,7 +60,8 @@ async fn large_tables_are_saved_registered_and_replicated() -> TestResult<()> {
     assert_eq!(file.topic_config_table, topics(&client, &master).await, "acknowledged topics are on disk");
     for index in 0..TOPICS {
         let topic = format!("t{index}");
-        let fields = [("topic", &*topic), ("consumerGroup", "g"), ("queueId", "0"), ("commitOffset", "7")];
+        client.send(&master, &topic, "m").await?;
+        let fields = [("topic", &*topic), ("consumerGroup", "g"), ("queueId", "0"), ("commitOffset", "1")];
         client.call(&master, command(request::UPDATE_CONSUMER_OFFSET, &fields)).await?;
     }
     until("the slave has the offsets", || async { offset_count(&client, &slave).await == TOPICS }).await;

@@ -134,13 +134,15 @@ async fn offsets_survive_a_restart_without_entries_in_the_topic_and_group_tables
     broker.call(lmq::commit_offset(QUEUE, GROUP, 1)).await?;
     broker.call(create_topic_command("wide", "NORMAL", 2)).await?;
     let second_queue = [("queueId", "1")];
-    broker.call(with_fields(lmq::commit_offset("wide", GROUP, 5), &second_queue)).await?;
+    // `e` is the queue id in a `SEND_MESSAGE_V2` header.
+    broker.call(with_fields(send_command("wide", None, "m".into()), &[("e", "1")])).await?;
+    broker.call(with_fields(lmq::commit_offset("wide", GROUP, 1), &second_queue)).await?;
 
     let running = TestContainer::start_in(broker.running.stop().await, &broker.tables, |env| env).await?;
     let broker = Fixture { running, peer: TestClient::new(), ..broker };
     assert_eq!(broker.call(lmq::query_offset(QUEUE, GROUP)).await?.ext.get("offset"), Some("1"));
     let query = with_fields(lmq::query_offset("wide", GROUP), &second_queue);
-    assert_eq!(broker.call(query).await?.ext.get("offset"), Some("5"));
+    assert_eq!(broker.call(query).await?.ext.get("offset"), Some("1"));
     for file in ["topics.json", "subscriptionGroup.json"] {
         assert!(!std::fs::read_to_string(broker.running.file("a/config").join(file))?.contains("%LMQ%"), "{file}");
     }

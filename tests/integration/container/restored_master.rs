@@ -218,14 +218,14 @@ async fn a_master_that_cannot_fetch_the_longer_log_of_its_slave_waits_until_that
     // A snapshot keeps the inode by which a copy is recognized, and looks like a crash.
     let return_to_snapshot = |store: &Path| -> TestResult<()> {
         let snapshot = store.with_file_name("backup");
-        fs::remove_dir_all(snapshot.join("owner"))?;
-        fs::rename(store.join("owner"), snapshot.join("owner"))?;
+        fs::rename(store.join("lock"), snapshot.join("lock"))?;
         fs::write(snapshot.join("abort"), "1")?;
         fs::remove_dir_all(store)?;
         Ok(fs::rename(snapshot, store)?)
     };
     group.restart_after(0, return_to_snapshot).await?;
-    for _ in 0..6 {
+    // Each round outlasts one stalled attempt.
+    for _ in 0..4 {
         tokio::time::sleep(Duration::from_secs(11)).await;
         group.until_readyz(0, 503, "broker forget a --id 1").await;
     }
