@@ -356,12 +356,12 @@ struct ControllersReport {
 impl AdminClient {
     /// Checks every NameServer, every registered broker and their Controllers. A broker that has stopped is no longer
     /// registered, so it is noticed only if an mqcontainer NameServer, a Controller or another replica remembers it.
-    /// While a master moves between running replicas, the check waits up to four seconds for the result.
+    /// While a master moves between running replicas, the check waits up to eight seconds for the result.
     ///
     /// # Errors
     /// No NameServer responds.
     pub async fn health(&self) -> Result<Health, Error> {
-        let deadline = self.clock.monotonic() + placement::REGISTRATION_WAIT;
+        let deadline = self.clock.monotonic() + moves::MOVE_WAIT;
         loop {
             let health = self.check_health().await?;
             if !health.has_problem_of_move() || self.clock.monotonic() >= deadline {

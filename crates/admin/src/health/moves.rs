@@ -2,11 +2,15 @@
 //! master registers again only after a delay, so such a check finds replicas missing or out of sync that are neither.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use mqcontainer_protocol::body::condition::Participation;
 use mqcontainer_protocol::headers::operations::runtime_key;
 
 use super::{BrokerReport, FindingKind, Health, Subject};
+
+/// How long a move may take. On a busy machine, the former master needs more than four seconds to register and catch up.
+pub(super) const MOVE_WAIT: Duration = Duration::from_secs(8);
 
 /// Returns the broker names whose master is handing over, has stepped down, or has just been elected.
 pub(super) fn moving_names(reports: &[BrokerReport]) -> BTreeSet<String> {
@@ -16,7 +20,7 @@ pub(super) fn moving_names(reports: &[BrokerReport]) -> BTreeSet<String> {
     let moving = reports.iter().filter(|report| {
         report.statistic(runtime_key::IS_HANDING_OVER) == Some(true)
             || has_stepped_down(report)
-            || report.was_just_promoted()
+            || report.was_promoted_within(MOVE_WAIT)
     });
     moving.map(|report| report.broker.name.clone()).collect()
 }

@@ -18,7 +18,7 @@ use crate::{AdminClient, Error, ReplicaGroup, RuntimeInfo};
 
 /// How long after an election the former master may be missing from the NameServers. It exceeds the registration's
 /// `DEMOTION_DELAY`.
-pub(super) const REGISTRATION_WAIT: Duration = Duration::from_secs(4);
+const REGISTRATION_WAIT: Duration = Duration::from_secs(4);
 
 pub(super) const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -66,7 +66,7 @@ impl AdminClient {
 
 /// Returns whether a broker name has just elected a master, and lacks a replica.
 fn may_lack_former_master(reports: &[BrokerReport]) -> bool {
-    reports.iter().any(BrokerReport::was_just_promoted)
+    reports.iter().any(|report| report.was_promoted_within(REGISTRATION_WAIT))
         && reports.iter().filter_map(BrokerReport::required_replicas).any(|required| required > reports.len())
 }
 
@@ -76,8 +76,8 @@ impl BrokerReport {
         runtime.and_then(|runtime| ReplicaFields::decode(&runtime.fields()).ok()).unwrap_or_default()
     }
 
-    pub(super) fn was_just_promoted(&self) -> bool {
-        self.replica_fields().millis_since_promotion.is_some_and(|age| age < millis(REGISTRATION_WAIT))
+    pub(super) fn was_promoted_within(&self, time: Duration) -> bool {
+        self.replica_fields().millis_since_promotion.is_some_and(|age| age < millis(time))
     }
 
     /// Returns the numbers of the DLedger members that a key lists.
