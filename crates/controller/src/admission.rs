@@ -317,6 +317,7 @@ mod tests {
             is_in_maintenance: false,
             lacks_data: false,
             needs_slave: false,
+            is_unanswered: false,
             report: Some(ReplicaReport { life: starts[starts.len() - 1], known_epoch, ..Default::default() }),
             incarnation_report: Some(IncarnationReport {
                 lives: starts.iter().copied().collect(),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::incarnation::{ConfirmedEnd, IncarnationReport, KnownAssignment};
-use mqcontainer_protocol::headers::lease::{NeedsSlaveFlag, ReplicaReport};
+use mqcontainer_protocol::headers::lease::{NeedsSlaveFlag, ReplicaReport, UnansweredFlag};
 use mqcontainer_protocol::headers::namesrv::BrokerHeartbeatRequest;
 use mqcontainer_protocol::headers::placement::{LackFlag, MaintenanceFields};
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
@@ -60,6 +60,8 @@ pub(super) struct Heartbeat {
     pub(super) lacks_data: bool,
     /// See `NeedsSlaveFlag`.
     pub(super) needs_slave: bool,
+    /// See `UnansweredFlag`.
+    pub(super) is_unanswered: bool,
     /// Extra state that mqcontainer replicas report. `None` for a Java broker.
     pub(super) report: Option<ReplicaReport>,
     /// `None` for a Java broker, like the two fields that follow.
@@ -242,6 +244,7 @@ impl Liveness {
             priority: header.election_priority.unwrap_or(i32::MAX),
             lacks_data: LackFlag::decode(&command.ext).is_ok_and(|flag| flag.lacks_data),
             needs_slave: NeedsSlaveFlag::decode(&command.ext).is_ok_and(|flag| flag.needs_slave),
+            is_unanswered: UnansweredFlag::decode(&command.ext).is_ok_and(|flag| flag.is_unanswered),
             is_in_maintenance: MaintenanceFields::decode(&command.ext).is_ok_and(|fields| fields.is_on),
             report: ReplicaReport::decode(&command.ext).ok(),
             incarnation_report: IncarnationReport::decode(&command.ext).ok(),

@@ -1,5 +1,5 @@
-//! A master is *stranded* if it reaches the Controllers but none of its slaves, and may not write alone. It would keep its
-//! lease and refuse every send, although the slaves could continue together.
+//! A master is *stranded* if its heartbeats arrive, but it has lost its slaves and cannot write alone: its sends need a
+//! slave, or its leases do not reach it. It would stay the master and refuse every send, although a slave could continue.
 //!
 //! The pings between the replicas reveal this before the master removes the slaves from the SyncStateSet, after which none
 //! of them could be elected.
@@ -21,15 +21,19 @@ impl Election<'_> {
     }
 
     fn successor_of_stranded(&self, master: Master) -> Option<i64> {
-        // Without `needs_slave`, the master may be acknowledging messages that no slave has.
-        let own = self.liveness.live_heartbeat(master.id, self.context.now).filter(|own| own.needs_slave)?;
+        let own = self.liveness.live_heartbeat(master.id, self.context.now)?;
         let slaves = || self.candidates().filter(|(id, _)| *id != master.id);
-        if slaves().any(|(_, slave)| may_reach(slave, own) || may_reach(own, slave)) {
+        // Without `needs_slave`, the master may be acknowledging messages that no slave has. One that hears no Controller
+        // sends no pings, so its results are old.
+        let may_write = !own.is_unanswered && (!own.needs_slave || slaves().any(|(_, slave)| may_reach(own, slave)));
+        if may_write || slaves().any(|(_, slave)| may_reach(slave, own)) {
             return None;
         }
-        let has_follower = |id: i64, it: &Heartbeat| slaves().any(|(other, slave)| other != id && may_reach(slave, it));
+        let could_write = |id: i64, it: &Heartbeat| {
+            !it.needs_slave || slaves().any(|(other, slave)| other != id && may_reach(slave, it))
+        };
         let successors =
-            self.in_sync_candidates().filter(|(id, it)| *id != master.id && !it.is_unfit() && has_follower(*id, it));
+            self.in_sync_candidates().filter(|(id, it)| *id != master.id && !it.is_unfit() && could_write(*id, it));
         successors.max_by_key(|candidate| self.rank(candidate)).map(|(id, _)| id)
     }
 }

@@ -7,13 +7,15 @@ use std::sync::Arc;
 
 use super::cluster::{Cluster, Mode, config_with_small_files};
 use super::defaults::{Ledger, check_converged, check_served, send};
-use crate::runner::violation_of;
+use crate::runner::run_panicking_seeds;
 
 /// Longer than every timeout, so that the group has drawn all its conclusions from a cut.
 const SETTLE_MILLIS: i64 = 30_000;
 /// The time within which a send must succeed.
 const RECOVERY_MILLIS: i64 = 25_000;
 const SEND_INTERVAL_MILLIS: i64 = 500;
+/// The distance between the cuts of consecutive seeds. It is a prime, and spreads a few seeds over the processes.
+const STRIDE: usize = 7;
 
 /// Blocks the messages from some processes to one, or those in the other direction.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -103,20 +105,17 @@ fn all_cuts(members: usize, processes: usize) -> BTreeSet<Cut> {
     cuts
 }
 
-/// Applies each cut to a new group, whose processes each have a host. `check` runs once the cut has settled.
-pub fn run_all<M: Mode>(start: impl Fn() -> Run<M>, check: impl Fn(&mut Run<M>, &Cut)) {
+/// Applies each selected cut to a new group, whose processes each have a host. `check` runs once the cut has settled.
+pub fn run_seeds<M: Mode>(start: impl Fn() -> Run<M>, check: impl Fn(&mut Run<M>, &Cut)) {
     let Run { cluster, .. } = start();
-    let failure = |cut: Cut| {
-        let violation = violation_of(|| {
-            let mut run = start();
-            run.apply(&cut);
-            run.settle();
-            check(&mut run, &cut);
-            run.finish();
-        });
-        Some(format!("{cut:?}: {}", violation?))
-    };
-    let cuts = all_cuts(cluster.members.len(), cluster.processes.len());
-    let failures = Vec::from_iter(cuts.into_iter().filter_map(failure));
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    let cuts = Vec::from_iter(all_cuts(cluster.members.len(), cluster.processes.len()));
+    assert_ne!(cuts.len() % STRIDE, 0);
+    run_panicking_seeds(cuts.len() as u64, |seed| {
+        let (mut run, cut) = (start(), &cuts[seed as usize % cuts.len() * STRIDE % cuts.len()]);
+        println!("seed {seed}: {cut:?}");
+        run.apply(cut);
+        run.settle();
+        check(&mut run, cut);
+        run.finish();
+    });
 }

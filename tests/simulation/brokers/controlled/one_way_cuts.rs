@@ -1,7 +1,7 @@
 //! Runs three replicas and three Controllers on six hosts through `brokers/one_way_cuts.rs`.
 
 use super::{Controlled, Controller, Scenario, World, controllers};
-use crate::brokers::one_way_cuts::{Cut, Run, run_all};
+use crate::brokers::one_way_cuts::{Cut, Run, run_seeds};
 use crate::support::rng::SeededRng;
 
 const COUNT: usize = 3;
@@ -21,8 +21,8 @@ fn cut_at_leader(run: &mut Run<Controlled>, is_inbound: bool) -> Cut {
 }
 
 #[test]
-fn a_group_under_controllers_works_around_every_one_way_cut() {
-    run_all(start, |run, cut| {
+fn one_way_cut_seeds_under_controllers() {
+    run_seeds(start, |run, cut| {
         run.await_send("during the cut");
         // While two Controllers reach everybody, the group must also survive the loss of any replica.
         if cut.process >= COUNT || matches!(cut.others[..], [other] if other >= COUNT) {
@@ -62,6 +62,19 @@ fn brokers_that_start_get_a_leader_that_they_reach() {
         run.apply(&cut);
         (0..COUNT).for_each(|member| run.cluster.release(member));
         run.await_send("after the start");
+        run.finish();
+    }
+}
+
+#[test]
+fn a_master_whose_heartbeats_arrive_is_replaced_if_it_hears_no_slave_or_nobody() {
+    for processes in [COUNT, 2 * COUNT] {
+        let mut run = start();
+        let master = run.cluster.master();
+        let others = Vec::from_iter((0..processes).filter(|other| *other != master));
+        run.apply(&Cut { process: master, others, is_inbound: true });
+        run.cluster.advance(100);
+        run.await_send("during the cut");
         run.finish();
     }
 }

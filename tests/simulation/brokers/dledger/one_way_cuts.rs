@@ -3,10 +3,10 @@
 use super::adjusted_world;
 use super::member::peers;
 use super::scenario::Scenario;
-use crate::brokers::one_way_cuts::{Run, run_all};
+use crate::brokers::one_way_cuts::{Run, run_seeds};
 
 #[test]
-fn a_dledger_group_works_around_every_one_way_cut() {
+fn one_way_cut_seeds_of_a_dledger_group() {
     let start = || {
         let mut world = adjusted_world(0, None, |scenario| *scenario = Scenario::calm());
         world.mode.metadata.is_disabled = true;
@@ -17,5 +17,5 @@ fn a_dledger_group_works_around_every_one_way_cut() {
             )
         })
     };
-    run_all(start, |run, _| run.await_send("during the cut"));
+    run_seeds(start, |run, _| run.await_send("during the cut"));
 }

@@ -1,10 +1,10 @@
 //! Runs a master and two slaves through `brokers/one_way_cuts.rs`.
 
 use super::*;
-use crate::brokers::one_way_cuts::{Run, run_all};
+use crate::brokers::one_way_cuts::{Run, run_seeds};
 
 #[test]
-fn a_master_works_around_every_one_way_cut_that_leaves_it_a_slave() {
+fn one_way_cut_seeds_of_a_master_and_its_slaves() {
     let start = || {
         let mut world = World::from_seed(0, None, |scenario| {
             // The invariants take these as what they may expect.
@@ -18,7 +18,7 @@ fn a_master_works_around_every_one_way_cut_that_leaves_it_a_slave() {
             format!("brokerName = 'a'\nbrokerId = {member}\ntotalReplicas = 3\nbrokerRole = '{role}'")
         })
     };
-    run_all(start, |run, cut| {
+    run_seeds(start, |run, cut| {
         if cut.process != LEADER || cut.others.len() == 1 {
             run.await_send("during the cut");
         }
