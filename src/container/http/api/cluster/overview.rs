@@ -113,7 +113,7 @@ fn merge_by_machine(findings: Vec<Finding>, health: &mqcontainer_admin::Health) 
     for finding in findings {
         match &finding.failed_host {
             Some(host) => {
-                by_host.entry(health.name_of_host(host).unwrap_or(host).to_owned()).or_default().push(finding)
+                by_host.entry(health.name_of_host(host).unwrap_or(host).to_owned()).or_default().push(finding);
             }
             None => others.push(finding),
         }
