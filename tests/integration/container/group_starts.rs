@@ -44,6 +44,7 @@ async fn a_broker_that_the_consumer_reaches_late_starts_it_when_the_first_did() 
     admin.send(&brokers[1], TOPIC, "new").await?;
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(offer(&admin, &brokers[1], "live-1").await, Some(1));
+    join(&admin, &brokers[0], json!({"groupName": "live-later"})).await?;
     assert_eq!(offer(&admin, &brokers[1], "live-later").await, Some(2));
     running.stop().await;
     Ok(())
@@ -80,6 +81,7 @@ async fn a_grpc_consumer_misses_nothing_on_a_broker_that_was_down_at_its_start()
         cluster.admin.send(broker, TOPIC, "old").await?;
     }
     tokio::time::sleep(Duration::from_secs(3)).await;
+    join(&cluster.admin, &cluster.brokers[0], json!({"groupName": "live-1"})).await?;
     assert_eq!(offer(&cluster.admin, &cluster.brokers[0], "live-1").await, Some(1));
     let dir = other.stop().await;
     assert_eq!(offer(&cluster.admin, &cluster.brokers[0], "live-2").await, Some(0), "it may have started on the other");

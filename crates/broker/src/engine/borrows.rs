@@ -48,7 +48,7 @@ impl Core {
 
     pub(crate) fn pop_handler(&mut self) -> PopHandler<'_> {
         PopHandler {
-            consumers: &self.clients.consumers,
+            clients: &self.clients,
             pop: &mut self.pop,
             metadata: &mut self.metadata,
             consumer_state: &mut self.consumer_state,

@@ -325,6 +325,11 @@ impl Core {
             Event::AwaitingStop => self.release_long_polls(actions),
             Event::Stopping => self.on_stopping(now, actions),
         }
+        self.finish_event(now, first_new_action, actions);
+    }
+
+    /// Follows up on what any event may have changed. Its actions begin at `first_new_action`.
+    fn finish_event(&mut self, now: Millis, first_new_action: usize, actions: &mut Vec<Action>) {
         self.follow_members();
         append_metadata_changes(&mut self.metadata, &self.ha, &self.context, now, first_new_action, actions);
         let new_actions = &actions[first_new_action..];

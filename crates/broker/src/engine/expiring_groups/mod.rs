@@ -94,7 +94,6 @@ impl Core {
         let (now, idle_millis) = (self.context.time.steady, self.idle_millis());
         if now >= next_sweep {
             self.sweep_groups(now, idle_millis);
-            self.retry_failed_starts();
         }
         let groups = self.clients.idle_groups.begin_survey(now, idle_millis);
         actions.extend(groups.map(|groups| Action::SurveyGroups { groups }));

@@ -133,6 +133,7 @@ fn a_group_is_created_on_first_use_and_starts_at_the_end() {
         assert_eq!(pop(broker, group), ["new"], "{group}");
     }
     broker.advance_millis(1);
+    broker.heartbeat(1, "live-pulling", &[]);
     assert_eq!(offered_offset(broker, "live-pulling", "t"), Some(2));
 }
 

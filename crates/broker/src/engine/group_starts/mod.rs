@@ -6,6 +6,9 @@
 //! reaches it. The time is neither saved nor replicated. Instead, the group starts `groups.idle_timeout` earlier if it
 //! may have been seen by a broker that cannot be asked, or by one that has since restarted or changed its master.
 //!
+//! **An ordinary group** that would start at the end follows the same rules without a survey: it starts when its members
+//! here subscribed to the topic, or earlier after a restart or a change of master.
+//!
 //! **A start at a time** is known only from a heartbeat, which an offset query can overtake. A client queries only after
 //! some broker has listed it as a member, so that broker knows what it asks for.
 
@@ -14,9 +17,10 @@ mod tests;
 
 use std::sync::Arc;
 
+use mqcontainer_protocol::body::heartbeat::ConsumeType;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::offset::QueryConsumerOffsetRequest;
-use mqcontainer_protocol::ids::{QueueId, QueueOffset};
+use mqcontainer_protocol::ids::{Millis, QueueId, QueueOffset};
 use mqcontainer_protocol::topic_name;
 
 use super::core::Core;
@@ -27,10 +31,11 @@ use crate::handlers::offsets::query_consumer_offset;
 use crate::messages::action::Action;
 use crate::messages::outcome::{Outcome, deferred};
 use crate::tables::clients::group_starts::{Stage, Takeover};
-use crate::tables::clients::start_surveys::{HeldQuery, StartElsewhere};
+use crate::tables::clients::start_surveys::{HeldQuery, RequestedStart, StartElsewhere};
+use crate::tables::metadata::groups::is_expiring;
 use crate::tables::offsets::TopicGroup;
 use crate::tables::offsets::progress::Tracking;
-use crate::tables::offsets::start::Start;
+use crate::tables::offsets::start::{QueueHistory, Start};
 use crate::tables::offsets::start_lookup::{StartFound, StartLookup};
 
 impl Core {
@@ -73,7 +78,12 @@ impl Core {
     pub(super) fn on_starts_surveyed(&mut self, results: Vec<(Arc<str>, StartElsewhere)>, actions: &mut Vec<Action>) {
         let (now, idle_millis) = (self.context.time, self.idle_millis());
         self.clients.start_surveys.end();
-        for (group, found) in results {
+        for (group, mut found) in results {
+            // The only broker that had the consumer's heartbeat may be gone.
+            let is_in_doubt = found.is_incomplete || self.clients.has_recent_takeover(&self.context);
+            if is_in_doubt && is_expiring(&self.context.config, &group) {
+                found.from.get_or_insert(RequestedStart::End);
+            }
             let (asked_at, queries) = self.clients.start_surveys.on_answer(&group, found, now.steady);
             if let Some(start) = self.clients.idle_groups.start_mut(&group) {
                 start.on_surveyed(asked_at, found.age_millis, found.is_incomplete, idle_millis);
@@ -92,9 +102,14 @@ impl Core {
         }
         let unstarted = self.unstarted_queues(&pair);
         let Core { context, consumer_state, .. } = self;
+        // The search may only move a start back.
+        let latest = match is_expiring(&context.config, &pair.group) {
+            true => Start::NextMessage,
+            false => Start::LastMessage { accepts_offer: context.config.pop.begins_with_recent },
+        };
         let result = offsets.and_then(|offsets| {
             for (id, offset) in offsets.into_iter().filter(|(id, _)| unstarted.binary_search(id).is_ok()) {
-                let offset = offset.min(context.view.queue_range(&pair.topic, id).max);
+                let offset = offset.min(QueueHistory::of(&context.view, &pair.topic, id).start(latest));
                 if !consumer_state.offsets.commit(context.time.wall, &pair.topic, &pair.group, id, offset) {
                     return Err("the table of consumer offsets is full".to_owned());
                 }
@@ -103,7 +118,7 @@ impl Core {
         });
         if let Err(reason) = result {
             tracing::warn!(broker = %self.context.label, topic_group = %pair, %reason,
-                "cannot give an expiring group its first offsets, so its pops get no messages; the broker tries again");
+                "cannot give a group its first offsets, so its pops get no messages; the broker tries again");
             self.clients.starts.pending.insert(pair, Stage::Failed);
             return;
         }
@@ -126,6 +141,10 @@ impl Core {
         let mut pairs = self.pop.take_unstarted();
         for group in self.clients.idle_groups.take_joined_groups() {
             let Some(consumers) = self.clients.consumers.get(&group) else { continue };
+            // A pull consumer may want another start than it reports.
+            if consumers.consume_type == ConsumeType::ConsumeActively {
+                continue;
+            }
             let topics = consumers.last_subscribed_topics().filter(|topic| !topic_name::is_retry(topic));
             for (topic, _) in topics.filter_map(|topic| self.metadata.topics.get(topic)) {
                 let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(&group) };
@@ -145,12 +164,21 @@ impl Core {
             let queues = self.unstarted_queues(&pair);
             if queues.is_empty() {
                 self.clients.starts.pending.remove(&pair);
-            } else if let Some(time) = self.clients.start_time(&self.context, &pair.group) {
+            } else if let Some(time) = self.start_time(&pair) {
                 self.clients.starts.pending.insert(pair.clone(), Stage::Searching);
                 actions.push(Action::Scan(Arc::new(StartLookup { pair, queues, time })));
             } else {
                 self.clients.start_surveys.ask(&pair.group);
             }
+        }
+    }
+
+    /// Returns the store time from which a group gets all messages, or `None` if the other brokers must be asked first.
+    fn start_time(&self, TopicGroup { topic, group }: &TopicGroup) -> Option<Millis> {
+        let Core { context, clients, .. } = self;
+        match is_expiring(&context.config, group) {
+            true => clients.start_time(context, group),
+            false => Some(clients.subscription_time(context, group, topic).unwrap_or(context.time.wall)),
         }
     }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use mqcontainer_protocol::body::connection::GROUP_AGE_FIELD;
-use mqcontainer_protocol::body::heartbeat::ConsumeFromWhere;
 use mqcontainer_protocol::codes::request::*;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::record::{self, BodyCrc};
@@ -11,7 +10,8 @@ use serde_json::json;
 
 use crate::messages::action::Action;
 use crate::messages::event::Event;
-use crate::tables::clients::start_surveys::StartElsewhere;
+use crate::tables::clients::start_surveys::{RequestedStart, StartElsewhere};
+use crate::testing::messages::expire_first_file;
 use crate::testing::{TestBroker, command};
 
 const SETTINGS: &str = "groups.expiring_prefixes = ['live-']\ngroups.idle_timeout = '1m'\n";
@@ -86,7 +86,7 @@ fn answer(broker: &mut TestBroker, group: &str, found: StartElsewhere) {
 }
 
 fn started(age_millis: i64) -> StartElsewhere {
-    StartElsewhere { age_millis, ..StartElsewhere::default() }
+    StartElsewhere { age_millis, from: Some(RequestedStart::End), is_incomplete: false }
 }
 
 #[test]
@@ -150,21 +150,24 @@ fn a_crash_that_loses_the_first_offsets_loses_no_message_however_long_it_lasts()
     assert_eq!(reported_age(broker, "live-1"), IDLE_MILLIS, "the other brokers must doubt too");
     assert_eq!(pop(broker, "live-1"), ["30", "5", "before the crash", "after it"]);
     broker.advance_millis(IDLE_MILLIS);
+    broker.heartbeat(1, "live-2", &[]);
     assert_eq!((reported_age(broker, "live-2"), offered_offset(broker, "live-2")), (0, Some(5)));
 }
 
 #[test]
 fn a_query_that_overtakes_the_heartbeat_gets_the_same_answer() {
-    use ConsumeFromWhere::{ConsumeFromFirstOffset, ConsumeFromLastOffset, ConsumeFromTimestamp};
+    use RequestedStart::{End, First, Time, Unknown};
     let broker = &mut broker();
     broker.start_elsewhere = None;
     for (group, from, expected) in [
-        ("time", Some(ConsumeFromTimestamp), None),
-        ("last", Some(ConsumeFromLastOffset), Some(0)),
+        ("time", Some(Time), None),
+        ("last", Some(End), Some(0)),
         ("memberless", None, Some(0)),
-        ("live-time", Some(ConsumeFromTimestamp), None),
-        ("live-first", Some(ConsumeFromFirstOffset), Some(0)),
-        ("live-last", Some(ConsumeFromLastOffset), Some(3)),
+        ("live-time", Some(Time), None),
+        ("live-first", Some(First), Some(0)),
+        ("live-last", Some(End), Some(3)),
+        ("live-pull", Some(Unknown), None),
+        ("live-memberless", None, None),
     ] {
         let id = broker.send(query(group));
         answer(broker, group, StartElsewhere { from, ..StartElsewhere::default() });
@@ -185,4 +188,75 @@ fn a_broadcasting_group_is_not_moved_to_its_start() {
     let consumer = json!({"groupName": "live-1", "messageModel": "BROADCASTING", "subscriptionDataSet": subscriptions});
     broker.call(HEART_BEAT, &[], &json!({"clientID": "c", "consumerDataSet": [consumer]}).to_string());
     assert_eq!(offered_offset(broker, "live-1"), Some(0), "all its messages count as unread");
+}
+
+/// Returns a broker whose topic `t` has lost its first message, and has those of `with_history` from offset 1 on.
+fn broker_after_retention() -> TestBroker {
+    let mut broker = TestBroker::with_config(SETTINGS);
+    broker.create_topic("t");
+    broker.produce("t", 0, "lost", "");
+    expire_first_file(&mut broker);
+    with_history(broker)
+}
+
+/// Sends the heartbeat of Java's lite pull consumer, which is the same wherever that wants to start.
+fn join_as_pull_consumer(broker: &mut TestBroker, group: &str, version: i64) {
+    let subscriptions = json!([{"topic": "t", "subString": "*", "subVersion": version}]);
+    let consumer = json!({"groupName": group, "consumeType": "CONSUME_ACTIVELY", "subscriptionDataSet": subscriptions});
+    assert_eq!(
+        broker.call(HEART_BEAT, &[], &json!({"clientID": "c", "consumerDataSet": [consumer]}).to_string()).code,
+        0
+    );
+}
+
+#[test]
+fn an_ordinary_group_that_asks_for_the_end_starts_when_it_subscribed() {
+    let broker = &mut broker_after_retention();
+    let subscribed_at = broker.now.wall.0 - 40_000;
+    for (group, from, expected) in [
+        ("last", "CONSUME_FROM_LAST_OFFSET", Some(2)),
+        ("first", "CONSUME_FROM_FIRST_OFFSET", None),
+        ("time", "CONSUME_FROM_TIMESTAMP", None),
+    ] {
+        join(broker, group, from, subscribed_at);
+        assert_eq!(offered_offset(broker, group), expected, "{group}");
+    }
+    join_as_pull_consumer(broker, "pull", subscribed_at);
+    assert_eq!(offered_offset(broker, "pull"), None);
+    assert_eq!(pop(broker, "last"), ["30", "5"]);
+    join(broker, "recent", "CONSUME_FROM_LAST_OFFSET", subscribed_at + 39_000);
+    assert_eq!(pop(broker, "recent"), ["5"], "a pop still gets the newest message");
+    let end = broker.call(GET_MAX_OFFSET, &[("topic", "t"), ("queueId", "0")], "");
+    assert_eq!(offset(&end), Some(4), "`seekToEnd` asks on a member's connection");
+}
+
+#[test]
+fn an_ordinary_group_gets_what_a_returning_broker_took_before_any_heartbeat() {
+    let broker = &mut broker_after_retention().crash_and_reopen();
+    broker.finish_search_for_consumers("t");
+    for body in ["a", "b"] {
+        broker.produce("t", 0, body, "");
+    }
+    broker.advance_millis(5_000);
+    assert_eq!(offered_offset(broker, "memberless"), None, "it may be a pull consumer that wants the oldest message");
+    broker.start_elsewhere = Some(started(0));
+    assert_eq!(offered_offset(broker, "pulling"), Some(2));
+    assert_eq!(pop(broker, "popping"), ["30", "5", "a", "b"]);
+    broker.advance_millis(IDLE_MILLIS);
+    assert_eq!(offered_offset(broker, "later"), None);
+    assert_eq!(pop(broker, "later"), ["b"]);
+}
+
+#[test]
+fn a_pull_consumer_of_an_expiring_group_chooses_its_start_unless_the_whole_queue_is_new() {
+    let broker = &mut broker();
+    join_as_pull_consumer(broker, "live-1", 0);
+    assert_eq!(offered_offset(broker, "live-1"), None);
+    let other_queue = [("consumerGroup", "live-1"), ("topic", "t"), ("queueId", "1"), ("commitOffset", "0")];
+    assert_eq!(broker.call(UPDATE_CONSUMER_OFFSET, &other_queue, "").code, 0);
+    join_as_pull_consumer(broker, "live-1", 0);
+    assert_eq!(offered_offset(broker, "live-1"), None, "a heartbeat starts none of its further queues");
+    broker.start_elsewhere = Some(started(200_000));
+    join_as_pull_consumer(broker, "live-2", 0);
+    assert_eq!(offered_offset(broker, "live-2"), Some(0));
 }

@@ -22,13 +22,19 @@ use crate::tables::offsets::TopicGroup;
 use crate::tables::offsets::start::{QueueHistory, Start};
 
 impl PopService {
-    /// Returns whether a pop that asks for the end must wait until the engine has found where its expiring group starts.
+    /// Returns whether a pop that asks for the end must wait until the engine has found where its group starts.
     pub(super) fn awaits_start(&self, queue: &GroupQueue, cx: &Context<'_>) -> bool {
         let TopicGroup { topic, group } = &queue.topic_group;
-        is_expiring(&cx.broker.config, group)
-            && !topic_name::is_retry(topic)
+        let would_skip = || {
+            let start = Start::LastMessage { accepts_offer: cx.broker.config.pop.begins_with_recent };
+            let view = &cx.broker.view;
+            QueueHistory::of(view, topic, queue.id).start(start) > view.queue_range(topic, queue.id).min
+                && cx.clients.subscription_time(cx.broker, group, topic).is_some()
+        };
+        !topic_name::is_retry(topic)
             && self.leases.cursor(queue).is_none()
             && cx.offsets.committed(&queue.topic_group, queue.id).is_none_or(|offset| offset.0 < 0)
+            && (is_expiring(&cx.broker.config, group) || would_skip())
     }
 
     /// Ensures that a group has a cursor that is within the queue's `range` and consistent with its committed offset.

@@ -63,6 +63,7 @@ use mqcontainer_store::Append;
 use crate::basics::context::BrokerContext;
 use crate::basics::effects::Effects;
 use crate::basics::request::{Client, RequestId};
+use crate::tables::clients::Clients;
 use crate::tables::filter::groups::GroupFilters;
 use crate::tables::filter::sql::FilterCache;
 use crate::tables::metadata::Metadata;
@@ -182,6 +183,7 @@ pub(crate) enum AdminChange {
 pub(crate) struct Context<'a> {
     pub(crate) broker: &'a BrokerContext,
     pub(crate) metadata: &'a mut Metadata,
+    pub(crate) clients: &'a Clients,
     pub(crate) offsets: &'a mut ConsumerOffsets,
     pub(crate) filters: &'a mut FilterCache,
     pub(crate) group_filters: &'a mut GroupFilters,

@@ -60,7 +60,7 @@ pub(crate) struct PopService {
     /// Connections that are not reading their responses, each with the groups and topics whose polls were skipped
     /// because of that.
     pub congested_connections: BTreeMap<ConnectionId, BTreeSet<TopicGroup>>,
-    /// The expiring groups whose pops have found no offset in a topic during this turn.
+    /// The groups whose pops have found no offset in a topic during this turn.
     pub unstarted: BTreeSet<TopicGroup>,
     pub revive_log: ReviveLogReader,
     pub write_buffer: ReviveWriteBuffer,
@@ -296,7 +296,7 @@ impl PopState {
         }
     }
 
-    /// Returns the expiring groups whose pops have found no offset in a topic.
+    /// Returns the groups whose pops have found no offset in a topic.
     pub(crate) fn take_unstarted(&mut self) -> BTreeSet<TopicGroup> {
         self.service.as_mut().map(|service| std::mem::take(&mut service.unstarted)).unwrap_or_default()
     }

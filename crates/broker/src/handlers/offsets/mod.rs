@@ -7,7 +7,6 @@ pub(crate) mod reset;
 
 use mqcontainer_env::Computation;
 use mqcontainer_protocol::body::condition::Lack;
-use mqcontainer_protocol::body::heartbeat::ConsumeFromWhere;
 use mqcontainer_protocol::body::queue_ends::{AFTER_TOPIC_FIELD, PAGE_BYTES_FIELD, PAGE_BYTES_MAX};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::offset::{
@@ -25,6 +24,7 @@ use crate::handlers::ha::condition::incomplete_error;
 use crate::handlers::offsets::progress::ConsumerView;
 use crate::messages::outcome::Outcome;
 use crate::tables::clients::Clients;
+use crate::tables::clients::start_surveys::RequestedStart;
 use crate::tables::metadata::Metadata;
 use crate::tables::metadata::groups::is_expiring;
 use crate::tables::offsets::TopicGroup;
@@ -63,15 +63,22 @@ pub(crate) fn query_consumer_offset(
     let skips_history = is_expiring(&context.config, group)
         && history.offer_without_history().is_none()
         && lite::split(topic).is_none();
-    if skips_history || offer != offer_for_time {
-        match requested_start(clients, context, client, group) {
-            None => return Ok(None),
-            Some(ConsumeFromWhere::ConsumeFromTimestamp) => offer = offer_for_time,
-            Some(from) if skips_history && from != ConsumeFromWhere::ConsumeFromFirstOffset => {
-                let search = |time| Query::OffsetByTime { topic: topic.into(), queue, time, boundary: Boundary::Lower };
+    // The client would take the present end, and skip what has arrived since it started.
+    let subscribed_at = offer.is_none().then(|| clients.subscription_time(context, group, topic)).flatten();
+    if skips_history || subscribed_at.is_some() || offer != offer_for_time {
+        let search = |time| Query::OffsetByTime { topic: topic.into(), queue, time, boundary: Boundary::Lower };
+        match (requested_start(clients, context, client, group), subscribed_at) {
+            (None, _) => return Ok(None),
+            (Some(RequestedStart::Time), _) => offer = offer_for_time,
+            (Some(RequestedStart::End), _) if skips_history => {
                 return Ok(clients.start_time(context, group).map(search).map(Outcome::Query));
             }
-            Some(_) => {}
+            (Some(RequestedStart::End), Some(time)) => return Ok(Some(Outcome::Query(search(time)))),
+            (Some(RequestedStart::Unknown), _) if skips_history && offer_for_time.is_none() => {
+                let oldest_if_new = |time| Query::OldestIfNew { topic: topic.into(), queue, time };
+                return Ok(clients.start_time(context, group).map(oldest_if_new).map(Outcome::Query));
+            }
+            _ => {}
         }
     }
     match offer.filter(|_| exists) {
@@ -81,20 +88,11 @@ pub(crate) fn query_consumer_offset(
 }
 
 /// Returns where a client asks to start, or `None` if its group has no member here and the other brokers must be asked.
-fn requested_start(
-    clients: &Clients,
-    context: &BrokerContext,
-    client: &Client,
-    group: &str,
-) -> Option<ConsumeFromWhere> {
-    let Some(members) = clients.consumers.get(group) else {
-        return clients.start_surveys.requested_start(group, context.time.steady);
-    };
-    Some(match members.consume_from_where {
-        _ if members.starts_at_time(client.connection) => ConsumeFromWhere::ConsumeFromTimestamp,
-        ConsumeFromWhere::ConsumeFromTimestamp => ConsumeFromWhere::default(),
-        from => from,
-    })
+fn requested_start(clients: &Clients, context: &BrokerContext, client: &Client, group: &str) -> Option<RequestedStart> {
+    match clients.consumers.get(group) {
+        Some(members) => Some(members.requested_start(client.connection)),
+        None => clients.start_surveys.requested_start(group, context.time.steady),
+    }
 }
 
 /// Returns whether the queue is one of the topic's read queues, even if it has never held a message.

@@ -29,7 +29,7 @@ use crate::features::pop::{
 use crate::features::pull::consumer_state::ConsumerState;
 use crate::features::responses::{GatedBatch, PendingResponses, ResponseGate};
 use crate::messages::action::{Action, AfterAppend};
-use crate::tables::clients::registry::Consumers;
+use crate::tables::clients::Clients;
 use crate::tables::metadata::Metadata;
 use crate::tables::metrics::stats::Stats;
 use crate::tables::offsets::ConsumerOffsets;
@@ -45,7 +45,7 @@ pub(crate) struct PopHandler<'a> {
     pub pop: &'a mut PopState,
     pub metadata: &'a mut Metadata,
     pub consumer_state: &'a mut ConsumerState,
-    pub consumers: &'a Consumers,
+    pub clients: &'a Clients,
     pub stats: &'a mut Stats,
     pub responses: &'a PendingResponses,
     pub ha: &'a HaState,
@@ -55,11 +55,21 @@ pub(crate) struct PopHandler<'a> {
 impl PopHandler<'_> {
     /// Returns the POP state and, separately, the context that its methods take.
     fn split<'a>(&'a mut self, actions: &'a mut Vec<Action>) -> (&'a mut PopState, Context<'a>) {
-        let PopHandler { pop, metadata, consumer_state, stats, context, .. } = self;
+        let PopHandler { pop, metadata, consumer_state, clients, stats, context, .. } = self;
         let ConsumerState { offsets, filters, group_filters, throttles, .. } = consumer_state;
         (
             pop,
-            Context { broker: context, metadata, offsets, filters, group_filters, throttles, stats, effects: actions },
+            Context {
+                broker: context,
+                metadata,
+                clients,
+                offsets,
+                filters,
+                group_filters,
+                throttles,
+                stats,
+                effects: actions,
+            },
         )
     }
 
@@ -151,7 +161,7 @@ impl PopHandler<'_> {
     }
 
     fn transfer_retries(&mut self, actions: &mut Vec<Action>) {
-        let PopHandler { pop, metadata, consumer_state, consumers, stats, ha, context, .. } = self;
+        let PopHandler { pop, metadata, consumer_state, clients, stats, ha, context, .. } = self;
         let Some(service) = pop.service.as_deref_mut().filter(|service| service.retry_transfers.is_ready()) else {
             return;
         };
@@ -160,9 +170,18 @@ impl PopHandler<'_> {
             return;
         }
         let ConsumerState { offsets, filters, group_filters, throttles, pending_pulls, .. } = consumer_state;
-        let cx =
-            Context { broker: context, metadata, offsets, filters, group_filters, throttles, stats, effects: actions };
-        retry_transfer::Transfer { service, consumers, pending_pulls, cx }.advance();
+        let cx = Context {
+            broker: context,
+            metadata,
+            clients,
+            offsets,
+            filters,
+            group_filters,
+            throttles,
+            stats,
+            effects: actions,
+        };
+        retry_transfer::Transfer { service, consumers: &clients.consumers, pending_pulls, cx }.advance();
     }
 
     /// Handles the result of an append that the POP service requested. Returns the responses that waited for it, unless

@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mqcontainer_env::TaskKind;
 use mqcontainer_protocol::body::connection::{ConsumerConnection, GROUP_AGE_FIELD, GROUP_IN_USE_FIELD};
-use mqcontainer_protocol::body::heartbeat::ConsumeFromWhere;
 use mqcontainer_protocol::body::route::ExtendedClusterInfo;
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
@@ -20,7 +19,7 @@ use mqcontainer_remoting::lookup::{Answers, Lookup};
 
 use super::{ActorHost, TaskResult};
 use crate::messages::event::Event;
-use crate::tables::clients::start_surveys::StartElsewhere;
+use crate::tables::clients::start_surveys::{RequestedStart, StartElsewhere};
 
 /// The time for the NameServers, and again for the brokers. A client waits three seconds for its offset.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -108,12 +107,11 @@ fn add_answer(found: &mut StartElsewhere, answer: &Command) {
         Some(age_millis) => found.age_millis = found.age_millis.max(age_millis),
         None => found.is_incomplete |= !is_unused,
     }
-    // A start at a time skips messages, so all members must agree on it.
     if answer.code == response::SUCCESS
-        && found.from.is_none_or(|from| from == ConsumeFromWhere::ConsumeFromTimestamp)
         && let Ok(members) = json::from_java::<ConsumerConnection>(&answer.body.to_bytes())
     {
-        found.from = Some(members.consume_from_where);
+        let from = RequestedStart::of(members.consume_type, members.consume_from_where);
+        found.from = Some(found.from.map_or(from, |other| other.or(from)));
     }
 }
 
@@ -137,6 +135,28 @@ mod tests {
             let info = json!({"brokerAddrTable": {"own": broker("c", "0"), "other": other}, "missingBrokers": missing});
             let masters = other_masters(&serde_json::from_str(&info.to_string()).unwrap(), &own);
             assert_eq!((masters.addresses.len(), masters.is_incomplete), (address_count, is_incomplete), "{info}");
+        }
+    }
+
+    #[test]
+    fn what_the_members_ask_for_does_not_depend_on_the_order_of_the_answers() {
+        let [first, time] =
+            ["FIRST_OFFSET", "TIMESTAMP"].map(|it| json!({"consumeFromWhere": format!("CONSUME_FROM_{it}")}));
+        let (end, pull) = (json!({}), json!({"consumeType": "CONSUME_ACTIVELY"}));
+        for (one, other, expected) in [
+            (&end, &end, RequestedStart::End),
+            (&time, &time, RequestedStart::Time),
+            (&end, &first, RequestedStart::First),
+            (&end, &time, RequestedStart::Unknown),
+            (&end, &pull, RequestedStart::Unknown),
+        ] {
+            for answers in [[one, other], [other, one]] {
+                let mut found = StartElsewhere::default();
+                for members in answers {
+                    add_answer(&mut found, &crate::testing::command(response::SUCCESS, &[], members.to_string()));
+                }
+                assert_eq!(found.from, Some(expected), "{answers:?}");
+            }
         }
     }
 

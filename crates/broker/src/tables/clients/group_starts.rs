@@ -1,4 +1,4 @@
-//! When the consumer of an expiring group started, as far as this replica can tell. `engine/group_starts/` explains the
+//! When the consumer of a group started, as far as this replica can tell. `engine/group_starts/` explains the
 //! rules.
 //!
 //! Every estimate errs on the early side. Brokers exchange ages instead of times, so their clocks need not agree.
@@ -93,7 +93,7 @@ pub(crate) enum Stage {
     Wanted,
     /// The store looks for the offsets of that time.
     Searching,
-    /// It tries again after the next sweep of the idle groups.
+    /// It tries again after the next housekeeping.
     Failed,
 }
 
@@ -114,6 +114,25 @@ impl Clients {
         // A full table has no room for the group, so nothing is known about it.
         let unknown = GroupStart { lead_elsewhere_millis: Some(idle_millis), ..GroupStart::new(now) };
         self.idle_groups.start(group).unwrap_or(unknown).time(now, self.takeover(context), idle_millis)
+    }
+
+    /// Returns the store time from which an ordinary group gets all messages of a topic, or `None` if nothing suggests
+    /// that it has started before now. Such a group may be far older than its subscription, so its age does not count.
+    pub(crate) fn subscription_time(&self, context: &BrokerContext, group: &str, topic: &str) -> Option<Millis> {
+        let (now, idle_millis) = (context.time, millis(context.config.expiring_groups.idle_timeout));
+        let mut start = GroupStart { lead_elsewhere_millis: Some(0), ..GroupStart::new(now) };
+        if let Some(members) = self.consumers.get(group) {
+            for (_, subscription) in members.subscribers_of(topic) {
+                start.on_subscription(subscription.sub_version, now, idle_millis);
+            }
+        }
+        start.time(now, self.takeover(context), idle_millis).filter(|time| *time < now.wall)
+    }
+
+    /// Returns whether this replica may not have heard of a consumer that has started lately.
+    pub(crate) fn has_recent_takeover(&self, context: &BrokerContext) -> bool {
+        let idle_millis = millis(context.config.expiring_groups.idle_timeout);
+        GroupStart::new(context.time).hidden_by(self.takeover(context), idle_millis).is_some()
     }
 
     /// Returns how long ago an expiring group may have started on this replica.

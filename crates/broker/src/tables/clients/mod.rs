@@ -41,7 +41,7 @@ pub(crate) struct Clients {
     pub(crate) consumers: Consumers,
     /// How long each expiring group has been without consumers.
     pub(crate) idle_groups: IdleGroups,
-    /// The expiring groups that wait for their first offsets.
+    /// The groups that wait for their first offsets.
     pub(crate) starts: GroupStarts,
     /// The groups about whose start the other brokers are asked.
     pub(crate) start_surveys: StartSurveys,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mqcontainer_protocol::body::heartbeat::ConsumeFromWhere;
+use mqcontainer_protocol::body::heartbeat::{ConsumeFromWhere, ConsumeType};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::ids::Moment;
 
@@ -22,13 +22,46 @@ const QUERIES_MAX: usize = 10_000;
 /// How long an answer serves a client's queries for its further queues.
 const ANSWER_MILLIS: i64 = 3_000;
 
+/// Where a consumer asks to start if the broker offers it no offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestedStart {
+    /// The oldest message.
+    First,
+    /// The end of the queue.
+    End,
+    /// A time that only the client knows.
+    Time,
+    /// Any of these. Java's pull and lite pull consumers always report the end, and may query before any heartbeat.
+    Unknown,
+}
+
+impl RequestedStart {
+    pub(crate) fn of(consume_type: ConsumeType, from: ConsumeFromWhere) -> RequestedStart {
+        match (consume_type, from) {
+            (_, ConsumeFromWhere::ConsumeFromFirstOffset) => RequestedStart::First,
+            (_, ConsumeFromWhere::ConsumeFromTimestamp) => RequestedStart::Time,
+            (ConsumeType::ConsumeActively, _) => RequestedStart::Unknown,
+            _ => RequestedStart::End,
+        }
+    }
+
+    /// Returns what holds for a consumer that is one of two. A later start skips messages, so both must agree on it.
+    pub(crate) fn or(self, other: RequestedStart) -> RequestedStart {
+        match (self, other) {
+            _ if self == other => self,
+            (RequestedStart::First, _) | (_, RequestedStart::First) => RequestedStart::First,
+            _ => RequestedStart::Unknown,
+        }
+    }
+}
+
 /// What the other brokers have said about the start of one group.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StartElsewhere {
     /// For an expiring group, the longest time since it may have started on one of them.
     pub age_millis: i64,
     /// What its members ask for, if any are connected there.
-    pub from: Option<ConsumeFromWhere>,
+    pub from: Option<RequestedStart>,
     /// Whether some broker may know of an earlier start.
     pub is_incomplete: bool,
 }
@@ -51,7 +84,7 @@ pub(crate) struct StartSurveys {
     held: BTreeMap<Arc<str>, Vec<HeldQuery>>,
     held_count: usize,
     /// What the members on other brokers ask for, and until when that answer holds.
-    answers: BTreeMap<Arc<str>, (ConsumeFromWhere, Moment)>,
+    answers: BTreeMap<Arc<str>, (RequestedStart, Moment)>,
 }
 
 impl StartSurveys {
@@ -102,14 +135,14 @@ impl StartSurveys {
         // A group without members may get its first one at any moment. Asking again is cheap unless a broker is silent.
         let lasts = found.from.is_some() || found.is_incomplete;
         let until = if lasts { now.plus(ANSWER_MILLIS) } else { now };
-        self.answers.insert(Arc::clone(group), (found.from.unwrap_or_default(), until));
+        self.answers.insert(Arc::clone(group), (found.from.unwrap_or(RequestedStart::Unknown), until));
         let held = self.held.remove(group).unwrap_or_default();
         self.held_count -= held.len();
         (self.asked.remove(group).unwrap_or(now), held)
     }
 
     /// Returns where a group's members on other brokers ask to start, or `None` if the brokers must be asked.
-    pub(crate) fn requested_start(&self, group: &str, now: Moment) -> Option<ConsumeFromWhere> {
+    pub(crate) fn requested_start(&self, group: &str, now: Moment) -> Option<RequestedStart> {
         self.answers.get(group).filter(|(_, until)| now <= *until).map(|(from, _)| *from)
     }
 }

@@ -12,6 +12,7 @@ use mqcontainer_protocol::filter;
 use mqcontainer_remoting::ConnectionId;
 
 use super::registry::{ConsumerGroup, Subscriptions};
+use super::start_surveys::RequestedStart;
 use crate::basics::request::RequestId;
 
 /// The memory for the subscriptions of all members. Those of further members count as unknown.
@@ -182,11 +183,12 @@ impl ConsumerGroup {
         std::iter::once(&self.subscriptions).chain(&self.earlier_subscriptions)
     }
 
-    /// Returns whether the member on `connection` starts at a time. A client may also ask over a connection without
-    /// heartbeats, such as one to the fast port, and then all members must agree.
-    pub(crate) fn starts_at_time(&self, connection: ConnectionId) -> bool {
-        let asks_for_time = |member: &Consumption| member.consume_from_where == ConsumeFromWhere::ConsumeFromTimestamp;
-        self.consumption.get(&connection).map_or_else(|| self.consumption.values().all(asks_for_time), asks_for_time)
+    /// Returns where the member on `connection` asks to start. A client may also ask over a connection without
+    /// heartbeats, such as one to the fast port, and may then be any member.
+    pub(crate) fn requested_start(&self, connection: ConnectionId) -> RequestedStart {
+        let of = |member: &Consumption| RequestedStart::of(member.consume_type, member.consume_from_where);
+        let of_any = || self.consumption.values().map(of).reduce(RequestedStart::or);
+        self.consumption.get(&connection).map(of).or_else(of_any).unwrap_or(RequestedStart::Unknown)
     }
 
     /// Returns whether the member on `connection` has changed a filter since it sent `request`.
@@ -194,7 +196,10 @@ impl ConsumerGroup {
         self.consumption.get(&connection).is_some_and(|member| member.changed_by > Some(request))
     }
 
-    fn subscribers_of<'a>(&'a self, topic: &str) -> impl Iterator<Item = (ConnectionId, &'a SubscriptionData)> {
+    pub(super) fn subscribers_of<'a>(
+        &'a self,
+        topic: &str,
+    ) -> impl Iterator<Item = (ConnectionId, &'a SubscriptionData)> {
         let members = self.consumption.iter();
         members.filter_map(move |(connection, member)| Some((*connection, member.subscriptions.by_topic.get(topic)?)))
     }

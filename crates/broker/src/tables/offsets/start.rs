@@ -4,7 +4,7 @@
 //! because the queue may be newer than the group. Otherwise the group starts where its client asks. `added_queues.rs`
 //! gives the groups of a topic an offset in each new queue, so that they do not depend on this rule for long. From then
 //! on, a group that asks for a time gets no offer that would replay a topic's history. An expiring group gets its offsets
-//! from `engine/group_starts/` before it reads.
+//! from `engine/group_starts/` before it reads, and so does any group for which "the end" may be an earlier one.
 
 use mqcontainer_protocol::ids::{QueueId, QueueOffset};
 use mqcontainer_protocol::topic_name;

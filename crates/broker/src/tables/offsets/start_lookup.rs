@@ -1,4 +1,4 @@
-//! The store read that finds the offsets at which an expiring group starts in a topic.
+//! The store read that finds the offsets at which a group starts in a topic.
 
 use mqcontainer_protocol::headers::offset::Boundary;
 use mqcontainer_protocol::ids::{Millis, QueueId, QueueOffset};
