@@ -58,7 +58,9 @@ async fn long_names_hide_nothing() {
     browser.check("longNames", json!({ "broker": broker, "topic": topic, "group": group, "key": key }));
 
     for number in 0..4 {
-        cluster.shell().ok(&format!("group create {} --broker {broker}", long(&format!("stray{number}"))));
+        cluster
+            .shell()
+            .ok(&format!("group create {} --max-retries 3 --broker {broker}", long(&format!("stray{number}"))));
     }
     for name in ["broker-a", "broker-b"] {
         cluster.shell().ok(&format!("broker remove {name} b --yes"));
