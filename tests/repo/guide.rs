@@ -1,4 +1,4 @@
-//! Keeps the README and the guide short, the site complete, and the translations in step with their originals.
+//! Keeps the README, the guide and the manual short, the site complete, and the translations in step.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests use real files")]
 
 use std::collections::BTreeSet;
@@ -25,6 +25,17 @@ fn the_readme_and_the_guide_are_short() {
     assert!((1..=12).contains(&pages.len()), "{pages:?}");
     let words: usize = pages.iter().map(|page| word_count(&format!("docs/{page}"))).sum();
     assert!(words <= 12_000, "the guide has {words} words");
+}
+
+#[test]
+fn the_manual_is_short() {
+    let generated = ["command-line", "configuration", "ignored-keys", "metrics"];
+    let generated = generated.map(|name| format!("docs/reference/{name}.md"));
+    let files = source_files();
+    assert!(generated.iter().all(|page| files.contains(page)), "a generated page has moved");
+    let pages = files.iter().filter(|file| file.starts_with("docs/") && file.ends_with(".md"));
+    let words: usize = pages.filter(|page| !generated.contains(page)).map(|page| word_count(page)).sum();
+    assert!(words <= 110_000, "the manual has {words} words; cut it, or move mechanisms to module comments");
 }
 
 #[test]
