@@ -64,7 +64,7 @@ fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
 /// Rewrites the tables and charts in `dir`. If that is the project's results page, also rewrites the README's table.
 pub fn publish(results: &Results, dir: &Path) -> Result {
     for part in PARTS {
-        let mut section = table(results, part.name);
+        let mut section = without_secondary_lines(&table(results, part.name), part.name);
         if let Some(svg) = chart_of(results, part) {
             fs::write(dir.join(format!("{}.svg", part.name)), svg)?;
             section = format!("![{}]({}.svg)\n\n{section}", part.title, part.name);
@@ -76,6 +76,11 @@ pub fn publish(results: &Results, dir: &Path) -> Result {
         replace_section(&dir.join("../../README.md"), "headline", &headline(results))?;
     }
     Ok(())
+}
+
+fn without_secondary_lines(table: &str, part: &str) -> String {
+    let is_secondary = |line: &str| parts::SECONDARY.iter().any(|&(name, label)| name == part && line.contains(label));
+    table.split_inclusive('\n').filter(|line| !is_secondary(line)).collect()
 }
 
 /// Replaces the text between two markers. Does nothing if the page or the markers do not exist.

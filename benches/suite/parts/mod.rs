@@ -64,6 +64,37 @@ pub const PARTS: &[Part] = &[
     without_chart("transactions", pop_and_transactions::transactions),
 ];
 
+/// The lines that only results.json keeps and the results page leaves out: the part, and a piece of their labels.
+pub const SECONDARY: &[(&str, &str)] = &[
+    (durable::NAME, "synchronous: CPU"),
+    (durable::NAME, "in flight: CPU"),
+    (durable::NAME, "overwrites"),
+    (durable::NAME, "| 1 group"),
+    (durable::NAME, "fixed rate: "),
+    ("everyday", ": p50"),
+    ("send", "batches: CPU"),
+    ("send", "connections: CPU"),
+    ("send", ": p50"),
+    ("consume", "1,024: CPU"),
+    ("consume", "disk: CPU"),
+    ("consume", "MiB/s"),
+    ("archive", ": p50"),
+    ("archive", "archiving, s"),
+    ("archive", ": CPU"),
+    ("archive", "10,000 objects"),
+    ("access", "relative rate"),
+    ("colocation", ": p50"),
+    ("colocation", "as a multiple"),
+    ("colocation", "Saturated: CPU"),
+    ("colocation", "Saturated: memory"),
+    ("start", "empty stores"),
+    ("topics", "relative CPU"),
+    ("topics", "shutdown: start"),
+    ("light-queues", "all queues idle"),
+    ("light-queues", "before the queues"),
+    ("proxy", ": p50"),
+];
+
 /// The lines of the table in the project's README: a label, the part, and the workload and metric.
 pub const HEADLINE: &[(&str, &str, (&str, &str))] = &[
     (
