@@ -1,4 +1,8 @@
 //! From how many brokers on does sharing a process pay, and what does it cost when that process dies?
+//!
+//! The total rate is the same at every size, so that only the number of brokers varies and two cores can carry the
+//! load. The load generator's timers have steps of a millisecond, so about three sends leave together, and one process
+//! can handle them with fewer wake-ups.
 
 use crate::Result;
 use crate::harness::cluster::Plan;

@@ -1,4 +1,8 @@
 //! What does one more broker add to a start?
+//!
+//! Two costs grow faster than the number of brokers. On ext4 without a journal, the kernel searches the recently
+//! deleted inodes for each new file, which slows a shutdown. Creating one topic on all brokers costs a query per pair
+//! of them, because each asks the others which groups consume it.
 
 use std::time::Instant;
 

@@ -4,6 +4,9 @@
 //! those names do not determine whose messages the request reaches, it writes the caller's rules for topics and groups
 //! into a header field. A field works for the guard of a broker and for a Proxy in another process alike. It can only
 //! restrict a request, and access control overwrites it, so a client gains nothing by sending its own.
+//!
+//! A group's own retry that a user may not read stops the pull, because skipping it would turn a mistake in a policy
+//! into a lost message.
 
 use std::net::IpAddr;
 

@@ -16,6 +16,9 @@
 //!
 //! A newcomer is also in doubt if the holder never opened its store, or if its log ends before the data that the
 //! replica is known to have had. Its files then come from a backup or a snapshot.
+//!
+//! A store lists its last starts, because a restored store that restarts a few times would catch up with a counter. A
+//! snapshot of a running broker has the right starts, so the Controllers also save the confirmed offsets.
 
 use mqcontainer_protocol::headers::incarnation::IncarnationReport;
 use mqcontainer_protocol::ids::Moment;

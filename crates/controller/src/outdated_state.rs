@@ -5,6 +5,10 @@
 //! A replica that has restarted knows only the epochs in its log. If one of those is new to the Controllers, they
 //! cannot know the SyncStateSet, and compare the logs of all replicas instead. They do the same if their own
 //! directories show that they are copies (`storage.rs`), unless the master is still running.
+//!
+//! Controllers that may have been restored skip a random number of epochs, so that two logs never share one by
+//! accident. Of two unrelated states they keep only one. It holds no messages, and the replicas with the other origin
+//! keep their logs and get no role.
 
 use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::headers::incarnation::KnownAssignment;

@@ -4,6 +4,10 @@
 //! DLedger members, replicas in Controller mode, Controllers and configured masters all use this rule. The caller
 //! queries the other replicas and the NameServers again and again, and records their responses in a [`Survey`]. Signs of
 //! data outlast the silence of their source, because the old host of a growing cluster has to restart.
+//!
+//! The rule also covers replicas with data, because a former slave and an empty member are a majority. Empty
+//! Controllers ask only each other, because new Controllers must be able to take over existing brokers. Raft keeps its
+//! own wait for silent members, because `dLegerPeers` has no addresses for requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! Messages of different generations never mix, whatever is decided here. These rules keep two generations from serving
 //! side by side where a start can avoid it. They never stop a running replica that has data.
+//!
+//! A replica of the wrong generation leaves its store closed, because an open store would delete expired files and
+//! write to the archive.
 
 use std::time::Duration;
 

@@ -11,6 +11,8 @@
 //!
 //! The restore stays undetected if none of the members that take part in an election has heard of the member since the
 //! copy was taken.
+//!
+//! The marks are not in the log, because the lagging member that needs them would lack that part.
 
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
 

@@ -3,6 +3,9 @@
 //! The epochs say up to which offset two logs should be equal, but a group that was founded twice uses the same epoch
 //! numbers twice. Before the follower changes anything, it therefore compares the records before that offset. Java
 //! offers no samples, so its epochs are trusted.
+//!
+//! A conflict is found again on every connection, and is not saved. Votes ignore it, because they would need a
+//! comparison between every pair of members. A leader with an unrelated log gets no acknowledgements from the others.
 
 use mqcontainer_env::PoolShare;
 use mqcontainer_protocol::body::log_sample::{History, LogSample};

@@ -1,4 +1,7 @@
 //! The last step of a restart, which replaces the process with its program file unless a signal has asked it to stop.
+//!
+//! Signals stay unblocked, because the next program would inherit the mask. As at any start, PID 1 therefore ignores a
+//! SIGTERM until it has read its file.
 
 use std::ffi::c_int;
 use std::io;

@@ -9,6 +9,8 @@
 //!
 //! `verdict::standing` is the only place that decides whether the host is cut off. A container that `monitor` does not
 //! watch keeps the default verdict, with which it serves its clients.
+//!
+//! A single failed link cuts no host off, because its two ends cannot tell which of them should give up its clients.
 
 mod monitor;
 mod name_server;

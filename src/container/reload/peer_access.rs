@@ -2,6 +2,8 @@
 //!
 //! The host calls each peer as its next process would, and the peer says which of its credentials have signed the call.
 //! Secrets are thus compared by ordinary signatures, which go only to the addresses in the host's own file.
+//!
+//! A digest in a response would instead let its reader guess a secret offline.
 
 use std::sync::Arc;
 use std::time::Duration;

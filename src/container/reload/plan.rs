@@ -1,4 +1,6 @@
 //! The plan of a reload: a pure function of the running configuration, the file, and the condition of each broker.
+//!
+//! A plan's id is a keyed hash. It covers secrets without revealing them, and the container need not store plans.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

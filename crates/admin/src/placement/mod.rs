@@ -6,6 +6,9 @@
 //! ```
 //!
 //! `spread` and `absence` are pure, so all commands and containers that see the same cluster come to the same result.
+//!
+//! A plan starts from the current masters, because a fixed home for each broker name would move masters whenever a name
+//! is added.
 
 pub mod absence;
 mod moves;

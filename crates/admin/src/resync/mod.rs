@@ -1,6 +1,9 @@
 //! Chooses between the conflicting commit logs of one broker name. The replicas with the other log *resync*: they
 //! quarantine their stores, restart, and copy the log that remains. `plan.rs` decides which replicas those are, and
 //! `generations.rs` does so between the generations of the name.
+//!
+//! Only an elected group gives way by itself. An empty configured master usually has a wrong path or lacks its disk,
+//! and would copy the log to the wrong place.
 
 mod generations;
 mod plan;

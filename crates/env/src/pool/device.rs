@@ -14,6 +14,10 @@
 //! - The kernel reports each failure only once per descriptor, so a concurrent or later `syncfs` could falsely report
 //!   success. Therefore only one `syncfs` runs at a time, and none runs after a failure: every file is then fsynced
 //!   individually and sees its own errors.
+//!
+//! Fsyncs run in parallel while threads are free, because `syncfs` also writes pages that no request waits for. They
+//! are combined only on ext4 with Linux 5.18 or later, because XFS may leave data in the device's cache. So may ext4
+//! without a journal, where one `fdatasync` therefore follows.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -2,6 +2,8 @@
 //!
 //! Such work must not run on the runtime, which does not preempt tasks, or on the I/O pool, where it would delay
 //! fsyncs. The operating system preempts these threads when other threads have work.
+//!
+//! Small tables are handled in place, so they never wait behind a neighbor's large one.
 
 use std::fmt;
 use std::sync::Arc;

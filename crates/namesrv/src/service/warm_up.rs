@@ -2,6 +2,8 @@
 //!
 //! Queries are held, because brokers usually return at once, but never until their sender times out: a timeout or a
 //! closed connection makes the start of a Java consumer fail. They are then refused (`refusals.rs`).
+//!
+//! A NameServer without saved brokers does not wait, because it cannot tell a lost disk from a cluster's first start.
 
 use std::time::Duration;
 

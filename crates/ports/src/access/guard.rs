@@ -3,6 +3,9 @@
 //! A session holds the guard's state for one connection. A long poll or a client registration stays active after its
 //! request was checked, so the session remembers the rights that the request needed (its *grants*). If such a right is
 //! revoked, the connection is closed.
+//!
+//! Every broker has a guard, even without access control and quotas, because an open connection could not get one
+//! later.
 
 use std::net::IpAddr;
 use std::sync::Arc;

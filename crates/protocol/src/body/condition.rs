@@ -2,6 +2,9 @@
 //! may lead, and whether it can stop. Brokers, containers and commands share them.
 //!
 //! The report is the response to GET_CONDITION, and part of that to GET_BROKER_RUNTIME_INFO.
+//!
+//! A replica judges itself, and elections get only the result. A loss counts only if another replica lacks less, so one
+//! replica may always lead.
 
 use std::fmt;
 

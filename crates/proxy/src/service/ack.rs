@@ -2,6 +2,9 @@
 //! ForwardMessageToDeadLetterQueue.
 //!
 //! A `Delivery` is a popped message as identified by its receipt handle.
+//!
+//! Each acknowledgement is its own broker request. `BATCH_ACK_MESSAGE` reports no result per entry, and a broker
+//! already writes the acknowledgements of one turn at once.
 
 use std::time::Duration;
 

@@ -4,6 +4,9 @@
 //! A session is the Proxy's state for one gRPC client, and a link is a broker connection dedicated to that client. A
 //! lease is the Proxy's record of a message that a push consumer has not acknowledged yet. The Proxy keeps renewing the
 //! invisible time of such a message (`session/leases.rs`). To release a message is to make it visible again at once.
+//!
+//! An ordered push consumer's pop asks for a single queue of the broker's choice (`singleQueue`). Unlike the queue id
+//! of its assignment, that also covers lite topics, retry topics and queues that were added or removed since.
 
 use std::pin::pin;
 use std::sync::Arc;

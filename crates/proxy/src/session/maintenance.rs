@@ -4,6 +4,10 @@
 //! consumer has not acknowledged yet, and renewing the lease extends the message's invisible time at the broker. The
 //! lease time is the invisible time that each renewal sets. A visibility change is either a renewal or a release, which
 //! makes the message visible at once.
+//!
+//! Only mqcontainer brokers get renewals. They identify a popped message by its offset, so a receipt handle survives
+//! one. Java brokers require the newest handle, which a restart of the Proxy would lose, so they get one long invisible
+//! time.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,6 +5,11 @@
 //!
 //! The log's only writer writes the zeros between two appends, so they cannot overwrite a record. They have no fsync of
 //! their own, which could consume a message's error. Readers and recovery cannot tell them from a hole.
+//!
+//! A background job would need a lock against appends, and its own fsync. `fallocate` does not help, because the first
+//! write to each block still changes metadata. Zeros double the bytes written, which stops paying between 32 and 64 KiB
+//! per fsync. A larger window saves little more, and delays one flush for longer. Within the window, a power loss can
+//! keep any subset of the unflushed sectors, which recovery assumes of every file system.
 
 use std::io;
 use std::ops::Range;

@@ -9,6 +9,9 @@
 //! A step in the opposite direction *corrects* an earlier one, which shows that the data in between has a wrong date.
 //!
 //! `saved` keeps the clock across restarts.
+//!
+//! Dates alone cannot tell a message that is dated ahead from a later one that is dated behind. The first therefore
+//! expires with the second only if its date is in the future, or if the store has seen the clock return.
 
 pub(super) mod saved;
 

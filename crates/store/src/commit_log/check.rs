@@ -1,4 +1,7 @@
 //! Checks the records that are read from the commit log, and lists those that fail (`damage/`).
+//!
+//! The page cache does not tell whether a page came from the disk. Pulls therefore verify everything that was written
+//! before the log's last cache miss or blocking read, or before the checkpoint before last.
 
 use std::ops::Range;
 

@@ -3,6 +3,9 @@
 //! Without a record checksum, nothing protects a record's topic, queue id and queue offset. One record is therefore
 //! not enough to make a queue drop entries, or skip more offsets than known damage explains. The queue remembers the
 //! *jump*, and its next record shows whether the jump was real.
+//!
+//! A record checksum or the master's own queue also confirms a jump. The master and its consumers continue from there,
+//! so a slave that refused would hide every new message.
 
 use mqcontainer_protocol::ids::PhysicalOffset;
 

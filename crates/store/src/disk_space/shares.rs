@@ -14,6 +14,8 @@
 //! The stores above their share have stopped writing before 93%. If the disk stays above that level, they have therefore
 //! shown that they cannot keep it from filling. By default, a store deletes only consumed files, and `unread.rs` keeps the
 //! others within its share.
+//!
+//! A store within its share does not ask why its neighbors free nothing, because a hung neighbor cannot tell.
 
 use mqcontainer_env::DiskSpace;
 

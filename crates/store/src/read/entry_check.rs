@@ -1,5 +1,8 @@
 //! Checks the entries of consume queue files against the commit log, before a reader concludes from one that its message
 //! has expired or is corrupt. The entries that are still in memory are trusted.
+//!
+//! Entries have no checksum in Java's format, so a pull checks only their order and range, and examines the log only if
+//! an entry does not lead to its record.
 
 use std::ops::ControlFlow;
 

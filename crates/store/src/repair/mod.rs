@@ -15,6 +15,9 @@
 //!   can therefore be repeated after a crash.
 //! - A readable record is replaced only if a checksum or its queue shows that the other copy is right.
 //! - Comparing and rechecking are maintenance jobs, so no other job writes or deletes files meanwhile.
+//!
+//! A repair may touch records that are not confirmed yet. A common epoch proves that the bytes are the same, and a new
+//! leader cannot confirm anything until it knows the queue offsets in its log.
 
 mod choice;
 pub(super) mod compare;

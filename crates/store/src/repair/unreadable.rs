@@ -1,5 +1,8 @@
 //! Repeats the failed reads of the commit log, locates the blocks that stay unreadable, and overwrites them with another
 //! replica's bytes.
+//!
+//! A block is overwritten whole, because the kernel must read a block before it can change part of it. For the same
+//! reason, a damaged queue file is replaced whole.
 
 use std::ops::{ControlFlow, Range};
 

@@ -11,6 +11,9 @@
 //! - Only requests start collections, and their parameters have no influence on what is queried.
 //! - Nothing is written to the cluster, and no message is read.
 //! - No result names a user or a policy.
+//!
+//! The gauge for differing definitions comes from the comparison that `status` makes. A checksum per broker would need
+//! no queries, but cannot express that a topic may be missing on a broker and yet must not differ there.
 
 mod refresh;
 mod rights;

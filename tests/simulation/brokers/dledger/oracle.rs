@@ -7,6 +7,10 @@
 //! - A member never diverges, and fails only because of its own disk.
 //!
 //! Each workload, such as `clients.rs` or `delayed.rs`, checks the responses that it gets.
+//!
+//! A flipped bit may cost its message, or move a queue's max offset, on that member only. If it hits the change of a
+//! topic or group, that member may lead without the change: until it hands over, or for good if no checksum covers the
+//! bit.
 
 use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer_protocol::topic_name;

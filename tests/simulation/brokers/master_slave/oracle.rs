@@ -6,6 +6,10 @@
 //! - After the faults, all logs and queue offsets are equal, and the master has every acknowledged message.
 //!
 //! The files of the faults check what concerns only them, such as the quarantine in `divergence.rs`.
+//!
+//! Two exceptions are allowed. Where no checksum covers a record's topic and queue, a flipped bit can move the message,
+//! and its offset may be reused if it was the queue's newest. If the master's disk is lost, a delayed message that it
+//! had delivered counts as delivered even if no slave has that copy.
 
 use mqcontainer_config::FlushDiskType;
 use mqcontainer_protocol::record::RecordHeader;

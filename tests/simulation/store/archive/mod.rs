@@ -17,6 +17,12 @@
 //! further actions of all members before it returns, including their steps.
 //!
 //! The stores run as in Controller mode, where a failover can truncate dispatched and archived messages.
+//!
+//! The model allows these exceptions. Messages below a floor that a failover has removed may stay hidden. A new replica
+//! that has not reached another may skip the archived messages of a topic that has lost its retention. If no topic has
+//! a retention, it may become master before it learns of the archive, which the group then no longer serves. An unknown
+//! object may remain if it arrived late, if its writer was wiped, or if its copy or move was interrupted. Failovers
+//! before the first upload can leave a second, outdated archive in the bucket.
 
 mod bugs;
 pub mod coverage;

@@ -11,6 +11,9 @@
 //!
 //! **A start at a time** is known only from a heartbeat, which an offset query can overtake. A client queries only after
 //! some broker has listed it as a member, so that broker knows what it asks for.
+//!
+//! Starting earlier only repeats messages, so a broker in doubt does that instead of waiting. Brokers exchange ages, so
+//! their clocks need not agree.
 
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,8 @@
 //! The rules by which a replica adopts its master's topic or group table, and by which a master takes back the entries
 //! that it has lost. They rest on the tables' change records (`change_records.rs`). This module does no I/O.
+//!
+//! Each entry has its own record, because a table's version cannot show that a master has lost changes: its next
+//! changes raise the version again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,6 +3,9 @@
 //! Such a group must receive every message of a new queue, however long its consumers stay away. It therefore gets a
 //! consumer offset there, which is saved and replicated like any other. The search runs in the background, and is
 //! forgotten at a restart. Until it has succeeded, the group relies on the offer of `start.rs`.
+//!
+//! A creation time for the queue would instead need a replicated record of when each group began each topic, and the
+//! clocks of two brokers. Offsets in a topic's other queues prove nothing, because a new group gets those one by one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

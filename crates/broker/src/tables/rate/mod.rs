@@ -14,6 +14,10 @@
 //! - No message is read for a consumer of a limited group without credit, except to repeat a lost POP response of an
 //!   ordinary topic.
 //! - A poll that gets no credit ends like one that finds no message. Acks and offset commits never need credit.
+//!
+//! Claimants take turns in the order of their names, because in the order of arrival, a poll that times out would lose
+//! its place and could starve. A limit is stored as group attributes, which every replication path carries and Java
+//! keeps. A new field would be dropped by each `mqadmin updateSubGroup`.
 
 #[cfg(test)]
 mod tests;

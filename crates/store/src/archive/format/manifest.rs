@@ -1,4 +1,11 @@
 //! The manifest, which describes one upload. Without its manifest, an upload does not exist.
+//!
+//! A record ties an upload to its log, because epoch numbers repeat after a restore and are missing in a Java store.
+//! Uploads from before the start of the log are recognized by the archive's id. Uploads from a file that is not full
+//! are never merged, because that would delete objects on which followers and copies rely.
+//!
+//! A manifest has only the retention at the time of its upload, and does not say whether it was the topic's own. A lost
+//! retention is therefore the topic attribute `retention.former`, which is saved and replicated with the change.
 
 use std::ops::Range;
 use std::sync::Arc;

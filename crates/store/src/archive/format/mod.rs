@@ -10,6 +10,9 @@
 //! ```
 //!
 //! Numbers are big-endian, and checksums are CRC-32. Only states and signs of life are ever replaced.
+//!
+//! Objects are small, which bounds the memory and needs no multipart upload, whose parts a crash would leave behind.
+//! Each entry and record has its own checksum, so a read can fetch any range.
 
 pub(super) mod entry;
 pub(super) mod locator;

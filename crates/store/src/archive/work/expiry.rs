@@ -7,6 +7,9 @@
 //! 3. No other replica of this installation has recently acted as master.
 //! 4. It is this installation's, or all other installations have been silent for a week. Any of them may need it, not only
 //!    the one that wrote it.
+//!
+//! After a recovery, a drill inherits the same objects as the recovered site, and their writer is silent for good. That
+//! is why the silence of the writer is not enough.
 
 use std::collections::BTreeSet;
 

@@ -10,6 +10,9 @@
 //! 7. `audit` checks some more pages of a listing of all objects.
 //!
 //! After a failure or a crash, a listing shows what has happened. `local_files` saves the rest.
+//!
+//! A copy of a store takes a new id as soon as it is master, without asking whether its group still exists. A follower
+//! with the old id later proves that it does, but waiting for that proof would stop the uploads of a lone broker.
 
 mod audit;
 mod backlog;

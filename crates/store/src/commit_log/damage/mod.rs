@@ -9,6 +9,10 @@
 //!
 //! Readers wait at a finding that awaits repair, and pass one that is skipped. Without other replicas, a finding is
 //! skipped from the start.
+//!
+//! A follower stops dispatching at damage that may hide anything, so that deletions and metadata changes take effect in
+//! log order. A configured master cannot do that without hiding the messages that follow. It leaves blank queue
+//! entries, which the repair fills.
 
 mod file;
 pub(crate) mod unreadable;

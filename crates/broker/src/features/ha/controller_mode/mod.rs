@@ -29,6 +29,11 @@
 //!   the master may then hold the only copy.
 //!
 //! This module knows nothing about sockets or how the Controllers reach consensus.
+//!
+//! While the Controller reports a steady group, replicas ping each other less often, and repeat an unchanged heartbeat
+//! to follower Controllers only every 3 seconds. The leader receives every heartbeat, so leases are unaffected. If a
+//! master and the leader both fail within 3 seconds of another Controller's restart, the election can wait for the
+//! heartbeat timeout.
 
 mod confirm_announcer;
 mod exchange;

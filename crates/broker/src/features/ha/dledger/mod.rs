@@ -30,6 +30,9 @@
 //!   that it has diverged.
 //!
 //! This module knows nothing about sockets or how Raft messages are transported.
+//!
+//! Only sends wait for a leader's overdue lease, which ends shortly before the leader would step down. POP and lock
+//! requests fail meanwhile. If they waited, an unlock, which needs no lease, could overtake its lock.
 
 pub(crate) mod deferred_queries;
 pub(crate) mod metadata_record;
