@@ -243,7 +243,7 @@ pub(super) fn build(
         cluster_host: document.cluster_host.clone(),
         listed_hosts: document.listed_hosts.clone(),
         admin_addresses: document.admin_addresses.clone(),
-        replica_hosts: document.replica_hosts.clone(),
+        replica_endpoints: document.replica_endpoints.clone(),
         declarations,
         defaults,
         written_keys: WrittenKeys::new(document),

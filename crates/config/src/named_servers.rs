@@ -6,10 +6,13 @@ use super::checked::{Broker, Config, Controller};
 
 impl Config {
     /// Returns the `host:port` of each named server. The port is 0 if the entry stands for a whole host.
+    ///
+    /// While DNS denies a name, only an open port keeps it trusted. For a Proxy's host, that is the admin port.
     #[doc(hidden)]
     pub fn named_servers(&self) -> BTreeSet<String> {
         let mut servers = BTreeSet::from_iter(self.listed_hosts.iter().map(|host| format!("{}:0", host.address)));
-        servers.extend(self.replica_hosts.iter().map(|host| format!("{host}:0")));
+        servers.extend(self.listed_hosts.iter().filter_map(|host| host.admin_address.clone()));
+        servers.extend(self.replica_endpoints.iter().cloned());
         servers.extend(self.container.namesrv_addrs.iter().cloned());
         servers.extend(self.proxy.iter().flat_map(|proxy| proxy.namesrv_addrs.iter().cloned()));
         servers.extend(self.controller.iter().flat_map(Controller::named_servers));

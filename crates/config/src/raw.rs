@@ -135,8 +135,8 @@ pub struct Document {
     pub(crate) listed_replicas: std::collections::BTreeMap<String, Vec<ListedReplica>>,
     /// The brokers for which a cluster file names no HA mode.
     pub(crate) implied_modes: std::collections::BTreeSet<String>,
-    /// The `brokerIP1` and `brokerIP2` that a cluster file gives the replicas on the other hosts.
-    pub(crate) replica_hosts: std::collections::BTreeSet<String>,
+    /// The `brokerIP1` and `brokerIP2` that a cluster file gives the replicas on the other hosts, with their ports.
+    pub(crate) replica_endpoints: std::collections::BTreeSet<String>,
     /// `[container]`.
     pub container: Option<RawTable>,
     /// `[http]`.

@@ -81,8 +81,8 @@ pub struct Config {
     pub listed_hosts: Vec<mqcontainer_protocol::body::hosts::ListedHost>,
     /// The addresses of their admin ports, by name.
     pub admin_addresses: std::collections::BTreeMap<String, String>,
-    /// The `brokerIP1` and `brokerIP2` that a cluster file gives the replicas on the other hosts.
-    pub(crate) replica_hosts: std::collections::BTreeSet<String>,
+    /// The `brokerIP1` and `brokerIP2` that a cluster file gives the replicas on the other hosts, with their ports.
+    pub(crate) replica_endpoints: std::collections::BTreeSet<String>,
     /// The locations at which the brokers are declared, used to advise operators who add or remove a broker.
     pub(crate) declarations: BrokerDeclarations,
     /// `[defaults]`, kept for brokers that are added at run time.

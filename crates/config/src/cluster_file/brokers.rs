@@ -57,8 +57,8 @@ pub(super) struct Group {
     listings: Vec<ListedReplica>,
     /// The address under which each of `replicas` registers.
     advertised_addresses: Vec<String>,
-    /// The `brokerIP1` and `brokerIP2` of each of `replicas`, if they are set.
-    written_hosts: Vec<Vec<String>>,
+    /// The `brokerIP1` and `brokerIP2` of each of `replicas`, if they are set, with its port.
+    written_endpoints: Vec<Vec<String>>,
     location: SourceLocation,
 }
 
@@ -115,9 +115,9 @@ impl Replica {
         Host { address: address.to_string(), ..self.placed.host.clone() }.endpoint(self.port())
     }
 
-    fn written_hosts(&self) -> Vec<String> {
+    fn written_endpoints(&self) -> Vec<String> {
         let values = ["brokerIP1", "brokerIP2"].map(|key| self.value(key, &mut Errors::default()));
-        values.iter().flatten().map(Value::to_string).collect()
+        values.iter().flatten().map(|host| format!("{host}:{}", self.port())).collect()
     }
 
     fn port(&self) -> u16 {
@@ -203,7 +203,7 @@ impl Group {
         };
         let listings = replicas.iter().map(|replica| replica.listing(mode)).collect();
         let advertised_addresses = replicas.iter().map(Replica::advertised_address).collect();
-        let written_hosts = replicas.iter().map(Replica::written_hosts).collect();
+        let written_endpoints = replicas.iter().map(Replica::written_endpoints).collect();
         let replicas = replicas.into_iter().map(|replica| replica.placed).collect();
         Some(Group {
             name,
@@ -213,7 +213,7 @@ impl Group {
             replicas,
             listings,
             advertised_addresses,
-            written_hosts,
+            written_endpoints,
             location,
         })
     }
@@ -224,10 +224,10 @@ impl Group {
         others.map(|(_, listing)| listing.clone()).collect()
     }
 
-    /// Returns the hosts under which the replicas on the other hosts are reached, besides those in `[hosts]`.
-    pub(super) fn replica_hosts_except(&self, host: &Host) -> Vec<String> {
-        let others = self.replicas.iter().zip(&self.written_hosts).filter(|(replica, _)| replica.host != *host);
-        others.flat_map(|(_, hosts)| hosts.clone()).collect()
+    /// Returns the `host:port` at which the replicas on the other hosts are reached, besides their addresses in `[hosts]`.
+    pub(super) fn replica_endpoints_except(&self, host: &Host) -> Vec<String> {
+        let others = self.replicas.iter().zip(&self.written_endpoints).filter(|(replica, _)| replica.host != *host);
+        others.flat_map(|(_, endpoints)| endpoints.clone()).collect()
     }
 
     pub(super) fn advertised_address_on(&self, host: &Host) -> Option<&String> {

@@ -186,7 +186,7 @@ impl ClusterFile {
                 .map(|group| (group.name.clone(), group.listings_except(host)))
                 .collect(),
             implied_modes: self.groups.iter().filter(|it| it.has_implied_mode).map(|it| it.name.clone()).collect(),
-            replica_hosts: self.groups.iter().flat_map(|group| group.replica_hosts_except(host)).collect(),
+            replica_endpoints: self.groups.iter().flat_map(|group| group.replica_endpoints_except(host)).collect(),
             ..Document::default()
         };
         servers::derive_host_keys(&mut document, host, host_env);

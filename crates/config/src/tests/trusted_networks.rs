@@ -70,10 +70,21 @@ fn every_server_in_a_file_is_named() {
          on.a.brokerIP2 = '10.9.0.1'\non.b.brokerIP2 = '10.9.0.2'\n"
     );
     let named = named(&cluster);
-    for server in ["10.0.0.1:0", "b.example:0", "[fd00::3]:0", "10.9.0.2:0"] {
+    for server in ["10.0.0.1:0", "b.example:0", "[fd00::3]:0", "10.9.0.2:6888"] {
         assert!(named.contains(server), "{server} in {named}");
     }
     assert!(!named.contains("10.9.0.1"), "{named}");
+}
+
+/// Without a port, one false denial by DNS would close all connections from that address.
+#[test]
+fn a_name_that_nobody_connects_to_has_a_port_that_shows_it_is_in_use() {
+    let text = format!(
+        "{HOSTS}[namesrv]\nhosts = ['a']\n[proxy]\nhosts = ['b']\n{BROKER}listenPort = 1010\nhosts = ['a', 'c']\n\
+         master = 'a'\non.c.brokerIP2 = 'replication.example'\n"
+    );
+    let named = config(&text).named_servers();
+    assert!(named.contains("b.example:10811") && named.contains("replication.example:1010"), "{named:?}");
 }
 
 #[test]
