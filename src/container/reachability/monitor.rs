@@ -146,6 +146,8 @@ impl Monitor {
                     is_working_master(&broker) || is_configured_slave && config.group.acting_master;
                 this_host.has_readable_slave |= is_configured_slave && config.requests.slave_read;
             }
+            this_host.has_readable_replica |=
+                self.supervisor.last_config(&broker.identity).is_some_and(|config| config.requests.slave_read);
             this_host.brokers.insert(broker.endpoint);
         }
         this_host

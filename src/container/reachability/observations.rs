@@ -44,6 +44,8 @@ pub(super) struct ThisHost {
     pub(super) has_working_master: bool,
     /// Whether it has a slave without elections that consumers can read from.
     pub(super) has_readable_slave: bool,
+    /// Whether it has a replica of any kind that serves reads without a master.
+    pub(super) has_readable_replica: bool,
     /// Whether it has only replicas with elections, and none of them will run until an operator acts.
     pub(super) awaits_operator: bool,
 }
@@ -138,6 +140,8 @@ pub(super) struct Observations {
     /// For each broker name, the number of rounds in which this host's NameServer has lacked its master.
     unlisted_rounds: BTreeMap<String, u32>,
     has_reached_other_host: bool,
+    /// Whether a broker has been registered whose host is probed only while the routes list it.
+    has_seen_unnamed_host: bool,
     /// The number of rounds for which the results about the masters may still date from a cut.
     recovery_rounds: u32,
     round: usize,
@@ -151,6 +155,7 @@ impl Observations {
         if let Some(cluster) = ExtendedClusterInfo::merge(views.collect()) {
             self.cluster = cluster;
         }
+        self.has_seen_unnamed_host = self.has_seen_unnamed_host || self.lists_unnamed_host();
         self.unlisted_rounds = self.count_unlisted_rounds();
         self.recovery_rounds = self.recovery_rounds.saturating_sub(1);
         self.round = self.round.wrapping_add(1);
@@ -227,12 +232,32 @@ impl Observations {
             has_nothing_to_serve: this_host.awaits_operator && has_view && self.master_names().is_empty(),
             report,
             turns_route_clients_away,
-            closes_name_server: turns_route_clients_away && self.may_clients_reach_other_name_server(&hosts),
+            closes_name_server: turns_route_clients_away
+                && !self.may_name_server_be_needed()
+                && self.may_clients_reach_other_name_server(&hosts),
             silent_brokers,
             slow_brokers,
             silent_hosts: silent_hosts.map(|(host, _)| (*host).to_owned()).collect(),
             names_with_master: has_view.then(|| self.master_names()),
         }
+    }
+
+    /// Returns whether a closed port could prolong an outage, in case the silent hosts are powered off.
+    ///
+    /// Remote Proxies and commands need routes to a readable replica. The return of a broker on an unnamed host shows only
+    /// by its registration. After a start, such brokers are unknown, and this host's own may have yet to connect, which a
+    /// closed port prevents behind a NAT.
+    fn may_name_server_be_needed(&self) -> bool {
+        self.this_host.has_readable_replica || self.has_seen_unnamed_host || !self.has_reached_other_host
+    }
+
+    /// Returns whether the routes have a broker on a host for which the file names neither a replica nor a NameServer.
+    fn lists_unnamed_host(&self) -> bool {
+        let this_host = &self.this_host;
+        let mut named = this_host.own_hosts();
+        let servers = this_host.listing.hosts_by_replica.keys().chain(&this_host.name_servers);
+        named.extend(servers.map(|address| this_host.host_of(address)));
+        self.replicas().any(|address| !named.contains(this_host.host_of(address)))
     }
 
     /// Returns whether another host has a NameServer, and all `hosts` are silent. One that refuses connections is down or

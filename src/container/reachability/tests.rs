@@ -286,6 +286,19 @@ fn the_name_server_closes_only_while_clients_may_reach_another_one() {
     assert!(!closes(|scene| scene.this_host.name_servers.truncate(1)), "it is the only one");
     assert!(!closes(|scene| scene.this_host.has_readable_slave = true));
     assert!(!closes(|scene| scene.this_host.has_working_master = true));
+    assert!(!closes(|scene| scene.this_host.has_readable_replica = true));
+}
+
+#[test]
+fn the_name_server_stays_open_for_a_broker_that_only_its_registration_would_reveal() {
+    let mut scene = Scene::new(&["x:7"]);
+    assert_eq!(scene.lose(&["b", "c", "x"]).standing, Standing::CutOff);
+    scene.masters.insert("a", &[]);
+    let verdict = scene.run(SETTLE_ROUNDS);
+    assert_eq!((verdict.standing, verdict.closes_name_server), (Standing::CutOff, false));
+
+    let after_start = Scene { failing: &["b", "c"], ..Scene::new(&[]) }.run(SETTLE_ROUNDS);
+    assert!(after_start.turns_route_clients_away && !after_start.closes_name_server);
 }
 
 #[test]
