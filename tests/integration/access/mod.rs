@@ -9,6 +9,7 @@ mod audit;
 mod certificates;
 mod client_certificates;
 mod closed_cluster;
+mod command_rights;
 mod every_request;
 mod expiring_groups;
 mod explain;
