@@ -1,4 +1,7 @@
 //! The state by which `mqcontainer reload --all` orders the hosts, and waits for each of them.
+//!
+//! Hosts that are not ready or in maintenance come first, those that gain a broker late, and those that lose one last.
+//! Otherwise, those with fewer masters come first.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,6 +1,9 @@
 //! Which changes of brokers must wait, because they may rely on a setting that only the next process gets.
 //!
 //! Each `holds_` method returns the reason as a clause that continues the title of a step, or `None` if the step may run.
+//!
+//! A step waits as a whole, including its other keys. A pending `[security]` holds new access settings, a pending
+//! `[archive]` what deletes messages earlier, and a pending `bindAddress` new addresses and what opens access.
 
 use mqcontainer_config::{Broker, Config, KeyChange};
 

@@ -93,12 +93,13 @@ fn field_paths(value: &Value, prefix: &str) -> BTreeSet<String> {
     paths
 }
 
-/// Returns the first column of the table that follows `heading` in the reference page.
+/// Returns the names in the first column of the table that follows `heading` in the reference page.
 fn documented_fields(heading: &str) -> BTreeSet<String> {
     let reference = mqcontainer::Container::http_reference();
     let section = reference.split_once(heading).map_or("", |(_, rest)| rest);
     let rows = section.lines().skip_while(|line| !line.starts_with('|')).take_while(|line| line.starts_with('|'));
-    rows.filter_map(|row| Some(row.strip_prefix("| `")?.split_once('`')?.0.to_owned())).collect()
+    let cells = rows.filter_map(|row| row.split('|').nth(1));
+    cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).map(str::to_owned).collect()
 }
 
 pub(super) fn assert_fields_are_documented(name: &str, response: &Value) {
@@ -109,6 +110,15 @@ pub(super) fn assert_fields_are_documented(name: &str, response: &Value) {
         fields = items.iter().flat_map(|item| field_paths(item, "")).collect();
     }
     assert_eq!(fields, documented_fields(&format!("### `/api/v1/{name}`")), "{name}");
+}
+
+#[test]
+fn every_common_field_is_explained() {
+    let reference = mqcontainer::Container::http_reference();
+    let cells = reference.lines().filter_map(|row| row.strip_suffix("| Common fields. |"));
+    let paths = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2));
+    let names: BTreeSet<String> = paths.filter_map(|path| path.rsplit('.').next()).map(str::to_owned).collect();
+    assert_eq!(names, documented_fields("*common fields*"));
 }
 
 #[apply(simulated_test!)]

@@ -8,6 +8,9 @@ pub(super) struct Endpoint {
     pub(super) fields: &'static [(&'static str, &'static str)],
 }
 
+/// Stands for the meaning of a field that the introduction explains, because several paths have it.
+pub(super) const COMMON: &str = "Common fields.";
+
 const INTRODUCTION: &str = "
 ## JSON API
 
@@ -51,6 +54,47 @@ Its response has these fields:
 | `complete` | False if a broker did not respond in time or a [limit](limits.md#status-page) was reached. |
 | `age_ms` | The time since the data was collected. |
 | `items` | The items, with the fields that are listed for each path below. |
+
+Several paths have these *common fields*, at any depth:
+
+| Field | Meaning |
+|---|---|
+| `cluster` | The cluster name. |
+| `member` | The member name in a DLedger group. |
+| `message_type` | The attribute `message.type`. |
+| `queues` | The number of write queues. |
+| `messages` | The number of retained messages, without those of lite topics. |
+| `in_per_second` | Messages stored per second. |
+| `out_per_second` | Messages delivered per second. |
+| `consumers` | The number of connected consumers. |
+| `broadcasting` | Whether they broadcast, so that the brokers do not know their lag. |
+| `lag_messages` | Messages stored but not consumed. |
+| `lag_ms` | The age of the oldest of them. |
+| `inflight_messages` | Those of them that have been delivered. |
+| `behind` | Whether the lag counts as a [problem](../operations/status-page.md#problems). |
+| `paused` | Whether the group is [paused](../operations/group-limits.md) on any broker. |
+| `max_rate` | The messages per second that each broker delivers at most, if the group has such a limit. |
+| `dead_letters` | The group's stored dead letters that have not been resent. |
+| `topic_count` | The number of topics that the group consumes. |
+| `max_offset` | The offset that the next message will get. |
+| `cpu_cores` | The number of CPU cores that the broker has used, averaged over five seconds. |
+| `request_bytes` | The bytes of the broker's requests in flight. |
+| `store_used_bytes` | The size of the broker's files on the commit log's disk. |
+| `store_share_bytes` | The broker's share of that disk. |
+| `health` | The health of the most severe problem, or `ok`. |
+| `problem_count` | The number of problems. |
+| `problems` | The 20 most severe [problems](../operations/status-page.md#problems). |
+| `subject` | The name of what has the problem. |
+| `description` | A description for people. Its wording may change. |
+| `pending` | The pending work of a master or topic. |
+| `name` | The name of the broker, topic or group. |
+| `address` | The host and port that are advertised to clients. |
+| `id` | The client id, truncated to 255 bytes. |
+| `host` | The IP address from which the client connects. |
+| `language` | The language that it reports. |
+| `version` | The RocketMQ version that it reports. |
+| `producer_groups` | Up to 16 of its producer groups. |
+| `consumer_groups` | Up to 16 of its consumer groups. |
 ";
 
 const OVERVIEW: &[(&str, &str)] = &[
@@ -58,21 +102,21 @@ const OVERVIEW: &[(&str, &str)] = &[
     ("host", "The container's name in its cluster file."),
     ("uptime_ms", "The time since the container started."),
     ("age_ms", "The time since the metrics were collected."),
-    ("health", "The health of the most severe problem, or `ok`."),
-    ("problem_count", "The number of problems."),
-    ("problems", "The 20 most severe [problems](../operations/status-page.md#problems)."),
+    ("health", COMMON),
+    ("problem_count", COMMON),
+    ("problems", COMMON),
     ("problems[].health", "`warning` or `error`."),
     (
         "problems[].kind",
         "`broker`, `controller`, `nameserver` or `group`, or for an exhausted resource, `broker_name` or `cluster`.",
     ),
-    ("problems[].subject", "The name of what has the problem."),
-    ("problems[].description", "A description for people. Its wording may change."),
+    ("problems[].subject", COMMON),
+    ("problems[].description", COMMON),
     ("brokers", "The number of brokers."),
     ("brokers_serving", "The number of brokers that serve clients."),
     ("groups", "The number of consumer groups, without system groups."),
     ("in_per_second", "Messages stored per second, including those of system topics."),
-    ("out_per_second", "Messages delivered per second."),
+    ("out_per_second", COMMON),
     ("lag_messages", "The lag of all consumer groups, without system groups."),
     ("log_bytes", "The size of all commit logs."),
     ("disk_used_ratio", "The used share of the fullest disk, from 0 to 1."),
@@ -87,24 +131,24 @@ const OVERVIEW: &[(&str, &str)] = &[
 
 const BROKERS: &[(&str, &str)] = &[
     ("display_name", "The name in the banner and in log lines."),
-    ("cluster", "The cluster name."),
-    ("name", "The broker name."),
+    ("cluster", COMMON),
+    ("name", COMMON),
     ("id", "The broker id in the configuration."),
-    ("member", "The member name in a DLedger group."),
-    ("address", "The host and port that are advertised to clients."),
+    ("member", COMMON),
+    ("address", COMMON),
     ("role", "The elected role as in `/brokers`, `acting` for an acting master, or else the configured `brokerRole`."),
     ("state", "The state, as in `/brokers`."),
-    ("health", "The health of the broker's most severe problem, or `ok`."),
+    ("health", COMMON),
     ("problem", "The description of that problem."),
-    ("cpu_cores", "The number of CPU cores that the broker has used, averaged over five seconds."),
-    ("request_bytes", "The bytes of the broker's requests in flight."),
+    ("cpu_cores", COMMON),
+    ("request_bytes", COMMON),
     ("restarts", "The number of restarts after a failure."),
     ("replication_lag_bytes", "For a replica, how far it is behind. For a master, how far its slowest replica is."),
-    ("pending", "The pending work of a master."),
+    ("pending", COMMON),
     ("metrics", "`null` unless the broker is running and responds."),
     ("metrics.writable", "Whether the broker accepts messages and has write permission."),
     ("metrics.in_per_second", "Messages stored per second. Replicated messages do not count."),
-    ("metrics.out_per_second", "Messages delivered per second."),
+    ("metrics.out_per_second", COMMON),
     ("metrics.in_history", "Messages stored per second in the last five minutes."),
     ("metrics.topics", "The number of topics, including system topics."),
     ("metrics.log_bytes", "The size of the commit log."),
@@ -114,13 +158,13 @@ const BROKERS: &[(&str, &str)] = &[
         "metrics.disk_health",
         "`warning` above `diskSpaceCleanForciblyRatio`, `error` above `diskSpaceWarningLevelRatio`.",
     ),
-    ("metrics.store_used_bytes", "The size of the broker's files on the commit log's disk."),
-    ("metrics.store_share_bytes", "The broker's share of that disk."),
+    ("metrics.store_used_bytes", COMMON),
+    ("metrics.store_share_bytes", COMMON),
 ];
 
 const REPLICATION: &[(&str, &str)] = &[
-    ("cluster", "The cluster name."),
-    ("name", "The broker name."),
+    ("cluster", COMMON),
+    ("name", COMMON),
     ("mode", "`master-slave`, `controller` or `dledger`."),
     ("leader", "The broker id, replica id or member name of the master or leader, if one is known."),
     ("leader_host", "The name of its host in a cluster file."),
@@ -136,44 +180,44 @@ const REPLICATION: &[(&str, &str)] = &[
 ];
 
 const TOPICS: &[(&str, &str)] = &[
-    ("name", "The topic name."),
+    ("name", COMMON),
     ("system", "Whether it is a system topic or a retry topic."),
-    ("message_type", "The attribute `message.type`."),
+    ("message_type", COMMON),
     ("brokers", "The number of broker names that have the topic."),
-    ("queues", "The number of write queues."),
-    ("messages", "The number of retained messages, without those of lite topics."),
-    ("in_per_second", "Messages stored per second."),
+    ("queues", COMMON),
+    ("messages", COMMON),
+    ("in_per_second", COMMON),
     ("in_bytes_per_second", "Bytes stored per second."),
-    ("pending", "The pending work."),
+    ("pending", COMMON),
 ];
 
 const GROUPS: &[(&str, &str)] = &[
-    ("name", "The group name."),
+    ("name", COMMON),
     ("system", "Whether it is a system group or consumes only system topics."),
     ("consumers", "The highest number of its consumers that are connected to one broker."),
     ("mode", "`push`, `pull` or `pop`, while consumers are connected."),
-    ("lag_messages", "Messages stored but not consumed."),
-    ("lag_ms", "The age of the oldest of them."),
-    ("inflight_messages", "Messages delivered but not consumed."),
-    ("behind", "Whether the lag counts as a [problem](../operations/status-page.md#problems)."),
-    ("paused", "Whether the group is [paused](../operations/group-limits.md) on any broker."),
-    ("max_rate", "The messages per second that each broker delivers at most, if the group has such a limit."),
-    ("out_per_second", "Messages delivered per second."),
+    ("lag_messages", COMMON),
+    ("lag_ms", COMMON),
+    ("inflight_messages", COMMON),
+    ("behind", COMMON),
+    ("paused", COMMON),
+    ("max_rate", COMMON),
+    ("out_per_second", COMMON),
     ("dead_letters", "Messages moved to the dead letter queue since the brokers started."),
-    ("topic_count", "The number of topics that the group consumes."),
+    ("topic_count", COMMON),
     ("topics", "The five of them with the highest lag."),
     ("topics[].name", "The topic name, or `(others)` for the sum of topics without their own metrics."),
     ("topics[].lag_messages", "The group's lag in the topic."),
 ];
 
 const CLIENTS: &[(&str, &str)] = &[
-    ("id", "The client id, truncated to 255 bytes."),
-    ("host", "The IP address from which it connects."),
-    ("language", "The language that it reports."),
-    ("version", "The RocketMQ version that it reports."),
+    ("id", COMMON),
+    ("host", COMMON),
+    ("language", COMMON),
+    ("version", COMMON),
     ("brokers", "The number of brokers to which it is connected."),
-    ("producer_groups", "Up to 16 of its producer groups."),
-    ("consumer_groups", "Up to 16 of its consumer groups."),
+    ("producer_groups", COMMON),
+    ("consumer_groups", COMMON),
 ];
 
 const CONFIG: &[(&str, &str)] = &[
@@ -223,7 +267,12 @@ pub(in crate::container::http) fn document() -> String {
     let mut section = INTRODUCTION.to_owned();
     for Endpoint { name, purpose, fields } in ENDPOINTS.into_iter().chain(super::cluster::reference::ENDPOINTS) {
         section.push_str(&format!("\n### `/api/v1/{name}`\n\n{purpose}\n\n| Field | Meaning |\n|---|---|\n"));
-        section.extend(fields.iter().map(|(field, meaning)| format!("| `{field}` | {meaning} |\n")));
+        let common: Vec<&str> = fields.iter().filter(|row| row.1 == COMMON).map(|row| row.0).collect();
+        if !common.is_empty() {
+            section.push_str(&format!("| `{}` | {COMMON} |\n", common.join("`, `")));
+        }
+        let others = fields.iter().filter(|row| row.1 != COMMON);
+        section.extend(others.map(|(field, meaning)| format!("| `{field}` | {meaning} |\n")));
     }
     section
 }

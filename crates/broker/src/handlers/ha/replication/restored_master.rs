@@ -1,4 +1,6 @@
 //! Makes a restored master compare its log with those of its slaves, and refuse clients while one of them is ahead.
+//!
+//! The refusal applies however few messages are missing, and even if the master has accepted messages or restarted since.
 
 use mqcontainer_protocol::body::epochs::EpochEntryCache;
 use mqcontainer_protocol::codes::{request, response};
