@@ -158,7 +158,7 @@ fn read_table(file: Option<&Path>, is_json: bool, host_env: &HostEnv, errors: &m
         errors.push(Error::Syntax { place: location, message });
         return None;
     }
-    let table = parse_properties_file(&location.file, &text).map_err(|error| errors.push(error)).ok()?;
+    let table = parse_properties_file(&location.file, &content).map_err(|error| errors.push(error)).ok()?;
     Some(variables::expand(table, host_env))
 }
 

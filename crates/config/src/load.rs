@@ -126,7 +126,7 @@ fn read_requested_conf(path: &Path, host_env: &HostEnv) -> Result<RawTable, Erro
         let message = "this is not a broker's configuration file in UTF-8".to_owned();
         return Err(Error::Syntax { place: SourceLocation { file, line: 1 }, message });
     }
-    let table = parse_properties_file(&file, &text)?;
+    let table = parse_properties_file(&file, &content)?;
     // Another file, such as the log, may quote a request, whose sender could then read the environment.
     let is_conf = path.extension().is_some_and(|extension| extension == "conf" || extension == "properties");
     Ok(if is_conf { variables::expand(table, host_env) } else { table })
@@ -478,7 +478,7 @@ pub(super) fn read_conf(
     let unreadable =
         |reason: String| Error::Unreadable { place: referenced_at.cloned(), path: path.to_owned(), reason };
     let content = (host_env.read)(path).map_err(|error| unreadable(error.to_string()));
-    let table = content.and_then(|content| parse_properties_file(&path.into(), &decode_text(&content)));
+    let table = content.and_then(|content| parse_properties_file(&path.into(), &content));
     Some(variables::expand(table.map_err(|error| errors.push(error)).ok()?, host_env))
 }
 

@@ -63,7 +63,7 @@ impl MainFile {
                 parse_toml(&path, &text, &mut errors).map(|document| Tables::Toml(Box::new(document)))
             })
         } else {
-            parse_properties_file(&path, &text).map(|table| Some(Tables::Properties(table)))
+            parse_properties_file(&path, content).map(|table| Some(Tables::Properties(table)))
         };
         let tables = tables.map_err(|error| errors.push(error)).ok().flatten();
         MainFile { path, content: content.to_owned(), text, tables, errors }

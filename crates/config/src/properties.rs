@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use mqcontainer_env::{TextError, check_decoded, decode_text, split_utf8_mark};
+use mqcontainer_env::{TextError, check_decoded, decode_exact_text, decode_text, split_utf8_mark};
 use mqcontainer_protocol::properties_text::{self, Entry};
 
 use super::error::{Error, SourceLocation};
@@ -16,19 +16,25 @@ pub fn properties_text(values: &BTreeMap<String, String>) -> String {
     values.iter().map(|(key, value)| format!("{}={}\n", escape_key(key), escape_value(value))).collect()
 }
 
-/// Parses the decoded text of a properties file. Only comments may have bytes that are not UTF-8.
-pub(crate) fn parse_properties_file(file: &Arc<Path>, text: &str) -> Result<RawTable, Error> {
+/// Parses a properties file. Only comments may have bytes that are not UTF-8, and then the rest must be ASCII, which is
+/// the same in either encoding.
+pub(crate) fn parse_properties_file(file: &Arc<Path>, content: &[u8]) -> Result<RawTable, Error> {
     // Converting from the file's real encoding, such as GBK, would change the directory that a path names.
     const NOT_UTF_8: &str = "not UTF-8; to keep the paths and passwords that Java reads, convert the file with `iconv \
                              -f latin1 -t utf8`, or write each byte above 127 as \\u00XX";
-    for Entry { key, value, first_line, .. } in entries(text) {
+    let (text, mut is_ascii) = (decode_text(content), true);
+    for Entry { key, value, first_line, .. } in entries(&text) {
         let written = key + &value;
+        is_ascii &= written.is_ascii();
         if let Err(error) = check_decoded(&written, first_line) {
             let reason = if written.contains('\0') { error.reason } else { NOT_UTF_8 };
             return Err(Error::not_text(file, TextError { reason, ..error }));
         }
     }
-    Ok(read_properties(file, text))
+    if !is_ascii && let Err(error) = decode_exact_text(content) {
+        return Err(Error::not_text(file, TextError { reason: NOT_UTF_8, ..error }));
+    }
+    Ok(read_properties(file, &text))
 }
 
 /// Parses properties. Parsing never fails: a line with only a key has an empty value, and an invalid `\u` escape

@@ -52,6 +52,8 @@ fn only_comments_may_be_in_another_encoding() {
     for (main, content, expected) in [
         (BROKER, &b"brokerName=b\nstorePathRootDir=/caf\xe9\n"[..], "file:2: not UTF-8"),
         (BROKER, &b"brokerName=b\n\xa0storePathRootDir=/data\n"[..], "file:2: not UTF-8"),
+        // Read as Latin-1, which the comment suggests, this path names another directory.
+        (BROKER, &b"brokerName=b\n# \xd6\xd0\nstorePathRootDir=/caf\xc3\xa9\n"[..], "file:2: not UTF-8"),
         (PROXY, &b"{\n\"tlsKeyPath\": \"/caf\xe9\"}"[..], "file:2: not UTF-8"),
         (SECRET, &b"a-long-secr\xe9t"[..], "file: line 1: not UTF-8"),
         ("[[broker]]\nbrokerName = 'b'\nstorePathRootDir = '/caf\u{fffd}'", &b""[..], "c.toml:3: not UTF-8"),
