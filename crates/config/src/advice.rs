@@ -72,6 +72,8 @@ pub struct Advice {
     /// The words after the program's name. Each `{...}` stands for the next of `values`.
     template: &'static str,
     values: Vec<String>,
+    /// The value of `--cluster`, in place of this process's.
+    cluster: Option<String>,
 }
 
 /// Defines a constructor for each command together with its entry in `Advice::all`, so that none escapes the test.
@@ -82,7 +84,8 @@ macro_rules! commands {
                 #[doc = concat!("`mqcontainer ", $template, "`")]
                 #[must_use]
                 pub fn $name($($value: impl Display),*) -> Advice {
-                    Advice { scope: Scope::$scope, template: $template, values: vec![$($value.to_string()),*] }
+                    let values = vec![$($value.to_string()),*];
+                    Advice { scope: Scope::$scope, template: $template, values, cluster: None }
                 }
             )*
 
@@ -171,6 +174,12 @@ commands! {
 }
 
 impl Advice {
+    /// Selects one of several clusters, for advice from a report that covers them all.
+    #[must_use]
+    pub fn in_cluster(self, cluster: Option<&str>) -> Advice {
+        Advice { cluster: cluster.map(str::to_owned), ..self }
+    }
+
     /// Returns the text for a host that is not this process's, whose file is therefore unknown. `host` is its name in a
     /// cluster file.
     #[must_use]
@@ -213,7 +222,8 @@ impl Advice {
             }
         }
         if self.template.split(' ').next().is_some_and(|command| ONE_CLUSTER_COMMANDS.contains(&command)) {
-            words.extend(invocation.cluster_name.iter().map(|name| format!("--cluster={name}")));
+            let cluster = self.cluster.as_ref().or(invocation.cluster_name.as_ref());
+            words.extend(cluster.map(|name| format!("--cluster={name}")));
         }
         match self.scope {
             Scope::Cluster => words.extend_from_slice(&invocation.cluster_options),

@@ -74,8 +74,13 @@ pub(super) fn disk_warnings(reports: &[BrokerReport]) -> Vec<Finding> {
 /// Names the groups that hold space. Replicas of one broker that name the same share one warning.
 fn space_holder_warnings(reports: &[BrokerReport]) -> Vec<Finding> {
     let mut warnings = BTreeMap::new();
+    let has_several_clusters = reports.windows(2).any(|pair| pair[0].broker.cluster != pair[1].broker.cluster);
     for (report, holder) in reports.iter().filter_map(|report| Some((report, report.space_holder()?))) {
-        let warning = describe_space_holder(&holder, report, Subject::from(&report.broker));
+        let cluster = has_several_clusters.then_some(report.broker.cluster.as_str());
+        let warning = Finding {
+            next_step: Some(advise_on_space_holder(&holder, cluster)),
+            ..describe_space_holder(&holder, report, Subject::from(&report.broker))
+        };
         warnings.entry((&report.broker.name, holder.topic, holder.group)).or_insert(warning);
     }
     warnings.into_values().collect()
@@ -96,7 +101,7 @@ pub fn describe_space_holder(holder: &SpaceHolder, replica: &dyn Display, subjec
         "{cause}, so {replica} must keep {} MiB of its commit log, and refuses sends once its space is used up",
         holder.bytes.div_ceil(1 << 20)
     );
-    let next_step = Some(advise_on_space_holder(holder));
+    let next_step = Some(advise_on_space_holder(holder, None));
     Finding { next_step, is_disk_warning: true, ..Finding::warning(subject, description) }
 }
 
@@ -109,23 +114,32 @@ fn pending_work(topic: &str) -> Option<&'static str> {
     }
 }
 
-fn advise_on_space_holder(holder: &SpaceHolder) -> String {
+fn advise_on_space_holder(holder: &SpaceHolder, cluster: Option<&str>) -> String {
     let topic = &holder.topic;
-    let purge = Advice::purge_older(topic);
+    let purge = Advice::purge_older(topic).in_cluster(cluster);
     match (&holder.group, topic.strip_prefix(topic_name::DLQ_PREFIX)) {
         (Some(_), _) if holder.is_broadcasting && holder.may_purge => {
-            format!("Remove the older messages with {purge}, or regularly with {}.", Advice::set_retention(topic))
+            format!(
+                "Remove the older messages with {purge}, or regularly with {}.",
+                Advice::set_retention(topic).in_cluster(cluster)
+            )
         }
         (Some(group), _) if topic_name::is_retry(topic) => {
-            format!("Let the group catch up, or skip its retries with {}.", Advice::skip_topic(group, topic))
+            format!(
+                "Let the group catch up, or skip its retries with {}.",
+                Advice::skip_topic(group, topic).in_cluster(cluster)
+            )
         }
         (Some(group), _) if !topic_name::is_lmq(topic) => format!(
             "Let the group catch up, or skip its messages with {}. If it no longer reads the topic, run {}.",
-            Advice::skip_topic(group, topic),
-            Advice::forget_topic(group, topic)
+            Advice::skip_topic(group, topic).in_cluster(cluster),
+            Advice::forget_topic(group, topic).in_cluster(cluster)
         ),
         (None, Some(group)) => {
-            format!("Resend them with {}, or remove them with {purge}.", Advice::resend_dead_letters(group))
+            format!(
+                "Resend them with {}, or remove them with {purge}.",
+                Advice::resend_dead_letters(group).in_cluster(cluster)
+            )
         }
         _ if pending_work(topic).is_some() => "Wait until they are delivered, or add space.".to_owned(),
         _ if holder.may_purge => format!("Consume the topic, or remove its older messages with {purge}."),

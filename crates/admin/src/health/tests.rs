@@ -432,6 +432,17 @@ fn one_warning_names_the_holder_of_the_space_and_a_command_that_applies() {
 }
 
 #[test]
+fn the_commands_that_free_space_select_one_of_several_clusters() {
+    for (other_cluster, options) in [("c", 0), ("d", 2)] {
+        let runtime = Ok(RuntimeInfo(table(&[(runtime_key::SPACE_HOLDER, r#"{"topic":"t","group":"g"}"#)])));
+        let broker = Broker { cluster: other_cluster.into(), name: "b".into(), ..report(0, "0").broker };
+        let reports = [BrokerReport { runtime, ..report(0, "0") }, BrokerReport { broker, ..report(0, "0") }];
+        let [warning] = capacity::disk_warnings(&reports).try_into().unwrap();
+        assert_eq!(warning.to_string().matches("--cluster=c").count(), options, "{warning}");
+    }
+}
+
+#[test]
 fn the_impact_on_clients_names_the_brokers_that_fail() {
     let summary = |a: BrokerReport, b_is_drained| {
         let namesrv = NameServerHealth { address: "host:9876".into(), brokers: Some(2) };

@@ -12,8 +12,9 @@ pub(super) async fn check(facts: &Facts, admin: &AdminClient, report: &mut Diagn
     let responding = facts.brokers.iter().filter(|facts| facts.error.is_none()).map(|facts| &facts.broker);
     let drift = admin.definition_drift(&responding.collect::<Vec<_>>(), &Kind::ALL.into()).await;
     for found in drift.value {
-        let next_step =
-            format!("Run {} with your file, or {}.", Advice::apply_definitions(), Advice::copy_definitions());
+        let cluster = (!report.clusters.is_empty()).then_some(found.cluster.as_str());
+        let [apply, copy] = [Advice::apply_definitions(), Advice::copy_definitions()].map(|it| it.in_cluster(cluster));
+        let next_step = format!("Run {apply} with your file, or {copy}.");
         report.add(Check::Definitions, Finding::problem(Subject::Cluster, found.to_string()), next_step);
     }
     for error in drift.errors {

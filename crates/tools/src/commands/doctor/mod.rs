@@ -11,12 +11,14 @@ mod replicas;
 mod retries;
 mod rules;
 
+use std::collections::BTreeMap;
+
 use clap::{Args, ValueEnum};
 use serde::{Serialize, Serializer};
 
 pub(super) use self::rules::diagnose;
 use super::{CommandContext, Error, Output, format};
-use mqcontainer_admin::{AdminClient, Finding, FindingKind};
+use mqcontainer_admin::{AdminClient, Broker, Finding, FindingKind};
 
 #[derive(Args)]
 pub struct Arguments {
@@ -70,9 +72,24 @@ pub(super) struct Diagnosis {
     findings: Vec<Entry>,
     /// The checks that could not be made for some server or client.
     not_checked: Vec<Entry>,
+    /// The cluster of each broker name, if there are several. An advised change must then select one.
+    #[serde(skip)]
+    clusters: BTreeMap<String, String>,
 }
 
 impl Diagnosis {
+    fn new<'a>(brokers: impl Iterator<Item = &'a Broker>) -> Diagnosis {
+        let mut clusters = BTreeMap::from_iter(brokers.map(|broker| (broker.name.clone(), broker.cluster.clone())));
+        if clusters.values().min() == clusters.values().max() {
+            clusters.clear();
+        }
+        Diagnosis { clusters, ..Diagnosis::default() }
+    }
+
+    fn cluster_to_select(&self, broker_name: &str) -> Option<&str> {
+        self.clusters.get(broker_name).map(String::as_str)
+    }
+
     fn add(&mut self, check: Check, finding: Finding, next_step: impl Into<String>) {
         let list = if finding.kind == FindingKind::NotChecked { &mut self.not_checked } else { &mut self.findings };
         list.push(Entry { check, finding, next_step: next_step.into() });

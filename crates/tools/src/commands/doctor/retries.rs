@@ -27,11 +27,12 @@ pub(super) fn check(group: &Group, report: &mut Diagnosis) {
         }
         Some(ConsumeType::ConsumePassively) | None => false,
     };
-    let mut stranded: BTreeMap<&str, i64> = BTreeMap::new();
+    let mut stranded: BTreeMap<(&str, Option<String>), i64> = BTreeMap::new();
     for queue in group.queues.iter().filter(is_stranded) {
-        *stranded.entry(&queue.topic).or_default() += queue.lag;
+        let cluster = report.cluster_to_select(&queue.broker).map(str::to_owned);
+        *stranded.entry((queue.topic.as_str(), cluster)).or_default() += queue.lag;
     }
-    for (topic, count) in stranded {
+    for ((topic, cluster), count) in stranded {
         let problem = format!(
             "{name} has {} to retry in {topic}, which its consumers do not read",
             format::count(count, "message")
@@ -40,7 +41,8 @@ pub(super) fn check(group: &Group, report: &mut Diagnosis) {
             Some(ConsumeType::ConsumeActively) => "subscribe the consumers to that topic",
             _ => "run one remoting push consumer of the group",
         };
-        let next_step = format!("To deliver them, {remedy}. To skip them, run {}.", Advice::skip_topic(name, topic));
+        let skip = Advice::skip_topic(name, topic).in_cluster(cluster.as_deref());
+        let next_step = format!("To deliver them, {remedy}. To skip them, run {skip}.");
         report.add(Check::Subscriptions, Finding::problem(Subject::Group(name.clone()), problem), next_step);
     }
 }

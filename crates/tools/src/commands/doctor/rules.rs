@@ -28,7 +28,7 @@ const RETENTION_PERCENT_MAX: i64 = 75;
 const NAMED_TOPICS_MAX: usize = 5;
 
 pub(in crate::commands) fn diagnose(facts: &Facts) -> Diagnosis {
-    let mut report = Diagnosis::default();
+    let mut report = Diagnosis::new(facts.brokers.iter().map(|it| &it.broker).chain(&facts.health.missing_brokers));
     for finding in facts.health.findings().iter().filter(|finding| !finding.is_suggestion) {
         let (check, general_step) = match finding.kind {
             FindingKind::Problem => {
@@ -208,7 +208,7 @@ fn check_reserve_time(BrokerFacts { broker, runtime, topics_with_age, .. }: &Bro
     let problem = format!("{RESERVE_TIME} has no effect on {broker}, but is set for {}", list_topics(&names));
     let next_step = format!(
         "Set {USE_RESERVE_TIME_KEY} to let it lengthen the retention, or run {} for each topic.",
-        Advice::set_retention(names[0])
+        Advice::set_retention(names[0]).in_cluster(report.cluster_to_select(&broker.name))
     );
     report.add(Check::Retention, Finding::problem(broker, problem), next_step);
 }
@@ -225,7 +225,7 @@ fn check_lite_retention(BrokerFacts { broker, runtime, topics_with_age, .. }: &B
         );
         let next_step = format!(
             "Raise fileReservedTime, or lower the retention of each topic to it with {}.",
-            Advice::set_retention(names[0])
+            Advice::set_retention(names[0]).in_cluster(report.cluster_to_select(&broker.name))
         );
         report.add(Check::Retention, Finding::problem(broker, problem), next_step);
     }
@@ -360,6 +360,21 @@ mod tests {
             |facts: &BrokerFacts, report: &mut Diagnosis| check_retention(&group, std::slice::from_ref(facts), report);
         let found = problems(check, &broker(&[("logRetentionMillis", "1000")]));
         assert_eq!(found.matches("; the group is paused").count(), 2, "{found}");
+    }
+
+    #[test]
+    fn an_advised_change_selects_one_of_several_clusters() {
+        let mut queue = mqcontainer_admin::QueueLag::default();
+        (queue.topic, queue.broker, queue.lag) = ("%RETRY%g".into(), "a".into(), 1);
+        let mut group = Group::default();
+        (group.name, group.queues) = ("g".into(), vec![queue]);
+        group.consume_type = Some(mqcontainer_protocol::body::heartbeat::ConsumeType::ConsumeActively);
+        for (other_cluster, selects) in [("c", false), ("d", true)] {
+            let brokers = [broker(&[]).broker, Broker::new(other_cluster.into(), "b".into(), 0, "h:1".into())];
+            let mut report = Diagnosis::new(brokers.iter());
+            retries::check(&group, &mut report);
+            assert_eq!(report.findings[0].next_step.contains("--to last --cluster=c"), selects, "{report:?}");
+        }
     }
 
     #[test]
