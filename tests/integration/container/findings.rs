@@ -163,7 +163,7 @@ async fn verify_is_incomplete_if_a_replica_is_absent_or_does_not_know_the_reques
         shell.run(command).expect(INCOMPLETE, "only 1 of the 2 replicas of a are registered");
     }
 
-    // The NameServer stands in for an older slave, because it does not know the requests either.
+    // The NameServer stands in for a Java slave, because it does not know the requests either.
     let mut registration = Command { code: request::REGISTER_BROKER, ..Command::default() };
     let identity = [("clusterName", "DefaultCluster"), ("brokerName", "a"), ("brokerId", "1")];
     for (key, value) in
@@ -172,7 +172,7 @@ async fn verify_is_incomplete_if_a_replica_is_absent_or_does_not_know_the_reques
         registration.ext.set_text(key, value);
     }
     client.call(&running.namesrv, registration).await?;
-    let report = shell.run("broker verify a").expect(INCOMPLETE, "was not verified: it is a Java broker or older");
+    let report = shell.run("broker verify a").expect(INCOMPLETE, "was not verified: it is a Java broker");
     assert!(report.contains("is incomplete"), "{report}");
     assert_eq!(shell.json("broker clear-findings a")[1]["cleared"], json!([]));
     running.stop().await;
