@@ -216,6 +216,9 @@ impl Core {
             self.ha.links.is_behind_retention = false;
             self.metadata.topics.become_master(self.context.time.wall, term.0.into());
             self.metadata.groups.become_master(self.context.time.wall, term.0.into());
+            // A slave saves the offsets that it copies only at intervals. After a crash and another election,
+            // the old file would undo a skip that the previous master had acknowledged.
+            self.responses.metadata_writes.make_offsets_due(self.context.time.steady, &self.context.config);
             self.become_master(self.context.time.wall, term, actions);
         }
     }
