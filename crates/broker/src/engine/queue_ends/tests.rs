@@ -9,6 +9,7 @@ use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
 
 use super::*;
+use crate::handlers::ha::requirements::Mastership;
 use crate::tables::metadata::table::Table as _;
 use crate::testing::TestBroker;
 use crate::testing::messages::{advance_seconds, bodies, broker_with_topic, send};
@@ -124,10 +125,13 @@ fn an_elected_master_accepts_messages_only_once_it_has_saved_the_corrected_offse
     }
     assert_eq!(offset_of(&member, "t", "g"), 2);
     assert_eq!(member.produce("t", 0, "c", "").code, response::SYSTEM_BUSY);
+    let mastership = |member: &TestBroker| member.machine.core.ha.mastership(&member.machine.core.context);
+    assert_eq!(mastership(&member), Mastership::Waiting, "its predecessor must keep holding sends");
     member.metadata_writes_succeed = true;
     member.written_files.clear();
     advance_seconds(&mut member, 2);
     assert!(member.written_files.contains(&MetadataFile::DelayOffsets));
+    assert_eq!(mastership(&member), Mastership::Serving);
     send(&mut member, "t", "c", &[]);
 }
 

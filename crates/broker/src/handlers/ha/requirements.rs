@@ -29,7 +29,7 @@ pub(crate) enum Mastership {
     Serving,
     /// The broker is still the master, but has begun a planned handover.
     HandingOver,
-    /// The broker is the master, but lacks its lease or the replicas that a send needs.
+    /// The broker is the master, but lacks its lease or the replicas that a send needs, or is saving corrected offsets.
     Waiting,
     Slave,
 }
@@ -42,7 +42,7 @@ impl HaState {
             Mastership::Slave
         } else if self.is_in_planned_handover() {
             Mastership::HandingOver
-        } else if has_lease && self.required_durability(context).is_ok() {
+        } else if has_lease && self.condition.unsaved_lowering.is_none() && self.required_durability(context).is_ok() {
             Mastership::Serving
         } else {
             Mastership::Waiting
