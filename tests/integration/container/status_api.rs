@@ -246,7 +246,8 @@ async fn the_overview_reports_a_full_disk_as_an_error() -> TestResult<()> {
     let running =
         TestContainer::start_in(dir, &broker_table("a", free_port()), |env| Env { disk: Arc::new(disk), ..env })
             .await?;
-    let description = json!("the disk of the broker is 99% full, so it accepts no messages");
+    let description =
+        json!("the disk of the broker is 99% full, so it accepts no messages. Add space, or lower fileReservedTime.");
     let overview = until_value(&running, "overview", "/problems/0/description", description).await?;
     assert_eq!((&overview["health"], &overview["disk_health"]), (&json!("error"), &json!("error")));
     running.stop().await;
