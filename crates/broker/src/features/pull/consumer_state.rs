@@ -9,6 +9,7 @@ use std::sync::Arc;
 use mqcontainer_protocol::ids::{QueueId, QueueOffset};
 
 use super::long_poll::{PendingPulls, Pull, PullCredit};
+use crate::basics::context::BrokerContext;
 use crate::tables::clients::registry::Consumers;
 use crate::tables::filter::groups::GroupFilters;
 use crate::tables::filter::sql::FilterCache;
@@ -66,5 +67,23 @@ impl ConsumerState {
             }
         }
         self.offsets.take_reset(&pull.topic, &pull.group, pull.queue).or(own)
+    }
+
+    /// Like `ConsumerOffsets::commit`. As in Java, the offset may lie beyond the end of the queue, but only until the next
+    /// message arrives there (`engine/queue_ends/`).
+    pub(crate) fn commit_for_client(
+        &mut self,
+        context: &BrokerContext,
+        (topic, queue): (&str, QueueId),
+        group: &str,
+        offset: QueueOffset,
+    ) -> bool {
+        let is_accepted = self.offsets.commit(context.time.wall, topic, group, queue, offset);
+        let end = context.view.next_queue_offset(topic, queue);
+        if is_accepted && offset > end && !context.is_slave() {
+            let earliest_end = self.overshot_queues.entry((topic.into(), queue)).or_insert(end);
+            *earliest_end = end.min(*earliest_end);
+        }
+        is_accepted
     }
 }

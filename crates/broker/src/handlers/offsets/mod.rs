@@ -120,29 +120,11 @@ pub(crate) fn update_consumer_offset(
     {
         return Ok(ok());
     }
-    if commit_for_client(consumer_state, context, (header.topic, header.queue_id), group, header.commit_offset) {
+    if consumer_state.commit_for_client(context, (header.topic, header.queue_id), group, header.commit_offset) {
         Ok(ok())
     } else {
         ignored_commit_response(&consumer_state.offsets, header.topic, group, header.queue_id)
     }
-}
-
-/// Like `ConsumerOffsets::commit`. As in Java, the offset may lie beyond the end of the queue, but only until the next
-/// message arrives there (`engine/queue_ends/`).
-pub(crate) fn commit_for_client(
-    consumer_state: &mut ConsumerState,
-    context: &BrokerContext,
-    (topic, queue): (&str, QueueId),
-    group: &str,
-    offset: QueueOffset,
-) -> bool {
-    let is_accepted = consumer_state.offsets.commit(context.time.wall, topic, group, queue, offset);
-    let end = context.view.next_queue_offset(topic, queue);
-    if is_accepted && offset > end && !context.is_slave() {
-        let earliest_end = consumer_state.overshot_queues.entry((topic.into(), queue)).or_insert(end);
-        *earliest_end = end.min(*earliest_end);
-    }
-    is_accepted
 }
 
 /// Returns the response to a commit that the offset table ignored, either because an offset reset is pending or because

@@ -35,7 +35,6 @@ use crate::basics::request::{Client, RequestId};
 use crate::features::ha::HaState;
 use crate::features::pull::consumer_state::ConsumerState;
 use crate::features::pull::long_poll::{Pull, PullCredit};
-use crate::handlers::offsets::commit_for_client;
 use crate::messages::action::Action;
 use crate::tables::clients::Clients;
 use crate::tables::filter::retry;
@@ -124,7 +123,7 @@ impl PullHandler<'_> {
             && self.ha.accepts_offset_commits(self.context)
         {
             let queue = (&*pull.topic, pull.queue);
-            commit_for_client(self.consumer_state, self.context, queue, &pull.group, header.commit_offset);
+            self.consumer_state.commit_for_client(self.context, queue, &pull.group, header.commit_offset);
         }
         // A reset that was passed to the successor must not take effect here as well.
         if !self.ha.term_state.is_frozen()
