@@ -481,7 +481,12 @@ pub(super) fn namesrv_error(errors: Vec<Error>) -> Error {
             error => return error,
         }
     }
-    let attempts = if attempts.is_empty() { "no address was given".to_owned() } else { attempts.join("; ") };
+    let attempts = match attempts.as_slice() {
+        [] => "no address was given".to_owned(),
+        [only] => only.clone(),
+        // The survivor of a cluster refuses other machines, so it looks as if it were down too.
+        all => format!("{}. One that reaches no other host serves only commands on its own host", all.join("; ")),
+    };
     Error::NoNameServer { attempts }
 }
 
@@ -541,6 +546,14 @@ mod tests {
         let admin = AdminClient::new("").skipping_silent_servers(|address| address == "silent:1");
         let error = admin.call_namesrv("silent:1", Command::default()).await.unwrap_err();
         assert!(error.to_string().ends_with("does not respond to this container's probes"), "{error}");
+    }
+
+    #[test]
+    fn the_failure_of_several_name_servers_mentions_that_one_may_be_cut_off() {
+        let source = CallError::Connect { address: "a:1".to_owned(), reason: "refused".to_owned() };
+        let refused = Error::Unreachable { server: "a:1".to_owned(), source };
+        assert!(!namesrv_error(vec![refused.clone()]).to_string().contains("its own host"));
+        assert!(namesrv_error(vec![refused; 2]).to_string().ends_with("only commands on its own host"));
     }
 
     #[test]

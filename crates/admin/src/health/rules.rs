@@ -245,7 +245,11 @@ fn check_replication(
 /// Checks that the slaves have copied their master's log. The master itself counts a slave as in sync that lacks up to
 /// `haMaxGapNotInSync`, which may be the whole log.
 fn check_catch_up(reports: &[BrokerReport]) -> Option<Finding> {
-    let (_master, slaves) = reports.split_first().filter(|(primary, _)| primary.broker.is_master())?;
+    let (master, slaves) = reports.split_first().filter(|(primary, _)| primary.broker.is_master())?;
+    // A dead master stays registered for a while, and no slave can catch up with it.
+    if matches!(master.runtime, Err(Error::Unreachable { .. })) {
+        return None;
+    }
     let slave = slaves.iter().find(|slave| slave.statistic(runtime_key::IS_CATCHING_UP) == Some(true))?;
     let next_step = "Wait for it. If it makes no progress, its /readyz says why.";
     Some(

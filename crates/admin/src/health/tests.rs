@@ -124,6 +124,13 @@ fn a_slave_that_is_catching_up_is_a_problem_although_its_master_counts_it_as_in_
 }
 
 #[test]
+fn a_slave_is_not_expected_to_catch_up_with_an_unreachable_master() {
+    let master = BrokerReport { runtime: Err(unreachable("host:0")), ..report(0, "0") };
+    let slave = reporting(runtime_key::IS_CATCHING_UP, "true", report(1, "0"));
+    assert_eq!(problems_of_group(&[master, slave]), [unreachable("host:0").to_string()]);
+}
+
+#[test]
 fn a_learner_is_healthy_while_it_is_connected_and_has_caught_up() {
     let problems = |lags: &[i64], is_catching_up| {
         let mut master = master_report(&[true], &[("haMaxGapNotInSync", "100")]);

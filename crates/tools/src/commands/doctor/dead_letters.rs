@@ -13,8 +13,11 @@ pub(super) async fn check(health: &Health, admin: &AdminClient, report: &mut Dia
     for queue in queues.value {
         if let Some(warning) = queue.growth_warning(admin.now()) {
             let group = &queue.group;
-            let next_step =
-                format!("Read them with {}, fix the consumers, and resend them.", Advice::show_dead_letters(group));
+            let next_step = format!(
+                "Read them with {}, fix the consumers, and resend them. Copies for a filter that a rollout \
+                 dropped end there too.",
+                Advice::show_dead_letters(group)
+            );
             report.add(Check::DeadLetters, warning, next_step);
         }
     }
