@@ -13,7 +13,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 fn cluster_file(host: &Host, io_threads: usize) -> String {
     format!(
         "hosts.a = {{ id = 0, address = '127.0.0.1' }}\ncontainer.limits.io_threads = {io_threads}\n\
-         namesrv.hosts = ['a']\n[[broker]]\nbrokerName = 'broker-a'\nhosts = ['a']\nlistenPort = 10911\n\
+         namesrv.hosts = ['a']\n[[broker]]\nbrokerName = 'orders'\nhosts = ['a']\nlistenPort = 10911\n\
          mappedFileSizeCommitLog = '16MiB'\n{}",
         host_disk::warning_level_setting(&host.directory())
     )

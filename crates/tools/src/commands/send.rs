@@ -122,10 +122,6 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         result => result?,
     };
     let producer = admin.producer(&topic).await?;
-    // Brokers accept sends to most built-in topics. Other errors are ignored, because the route may still be usable.
-    if let Err(error @ mqcontainer_admin::Error::Invalid(_)) = admin.check_new_topic_name(&topic).await {
-        return Err(error.into());
-    }
     let creates_topic = producer.creates_topic();
     let interruption = Interruption::catch()?;
     let mut sender = Sender {
