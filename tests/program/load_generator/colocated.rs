@@ -223,7 +223,7 @@ fn a_directory_without_java_jars_is_rejected_before_startup() -> TestResult<()> 
 #[test]
 fn an_interrupted_run_fails_although_it_has_results() -> TestResult<()> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-    command.args("bench colocated --rounds 100 --duration 100ms --brokers 2 --rates 100 --hosts 1".split(' '));
+    command.args("bench colocated --rounds 100 --duration 100ms --brokers 2 --rates 100 --broker-counts 1".split(' '));
     let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let mut lines = BufReader::new(process.stderr.take().ok_or("no stderr")?).lines().map_while(Result::ok);
     assert!(lines.any(|line| line.contains("a process each")), "the second trial did not start");
