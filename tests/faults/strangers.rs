@@ -20,7 +20,8 @@ use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use crate::support::cluster::{Cluster, Host, Mode};
-use crate::support::namespaces::{HostsFile, run_isolated};
+use crate::support::name_service::{DnsCondition, NameService};
+use crate::support::namespaces::run_isolated;
 use crate::support::network::{self, Network};
 use crate::support::raw_connection::RawConnection;
 use crate::support::requests::command;
@@ -272,25 +273,27 @@ fn a_reload_judges_the_open_connections_again() -> TestResult<()> {
 }
 
 #[test]
-fn the_standing_of_a_name_follows_its_address_and_outlasts_dns() -> TestResult<()> {
+fn the_standing_of_a_name_follows_its_address_and_outlasts_a_dns_outage() -> TestResult<()> {
     with_network(3, |network| {
-        let dir = tempfile::tempdir()?;
-        let (names, [old, new]) = (HostsFile::mount(dir.path())?, [2, 3].map(network::Host));
-        let publish = |machine| names.set(&format!("{} pod.test\n", network.network_host(machine).ip));
-        publish(old)?;
+        let [server, old, new] = [1, 2, 3].map(network::Host);
+        let mut dns = None;
+        on(network, server, async || NameService::start().map(|service| dns = Some(service)));
+        let dns = dns.unwrap();
+        let publish = |machine| dns.publish("pod.test", &[network.network_host(machine).ip]);
+        publish(old);
         let cluster = start_one_host(network, "hosts.pod = { id = 1, address = 'pod.test' }");
         let (host, namesrv) = (cluster.host("a"), cluster.host("a").namesrv().parse()?);
         on(network, old, async || {
             let mut connection = RawConnection::connect(&host.namesrv()).await?;
             assert!(serves(&mut connection).await?);
-            publish(new)?;
+            publish(new);
             on(network, new, async || {
                 until("the new address is served", async || is_served(namesrv, Protocol::Remoting).await.unwrap())
                     .await;
                 Ok(())
             });
             assert_closes(&mut connection).await;
-            names.set("")?;
+            dns.set_condition(DnsCondition::Failing);
             // Each refusal causes a lookup.
             until("a lookup has failed", async || {
                 assert!(!is_served(namesrv, Protocol::Remoting).await.unwrap());
@@ -301,6 +304,9 @@ fn the_standing_of_a_name_follows_its_address_and_outlasts_dns() -> TestResult<(
         });
         on(network, new, async || {
             assert!(is_served(namesrv, Protocol::Remoting).await?);
+            dns.delete("pod.test");
+            dns.set_condition(DnsCondition::Working);
+            until("the deleted name is refused", async || !is_served(namesrv, Protocol::Remoting).await.unwrap()).await;
             Ok(())
         });
         Ok(())
