@@ -129,7 +129,9 @@ async fn report_remaining_faults(plan: &Plan, hosts: &Hosts, out: &mut Output) {
     let mut states = BTreeMap::new();
     for Host { name, address, admin, .. } in plan.hosts.iter().map(|planned| &hosts[&planned.name]) {
         match admin.host_state(address).await {
-            Ok(state) => drop(states.insert(name.as_str(), state)),
+            Ok(state) => {
+                states.insert(name.as_str(), state);
+            }
             Err(error) => out.warn_incomplete(format_args!("host {name} cannot be checked: {error}")),
         }
     }
