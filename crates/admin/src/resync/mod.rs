@@ -2,8 +2,8 @@
 //! quarantine their stores, restart, and copy the log that remains. `plan.rs` decides which replicas those are, and
 //! `generations.rs` does so between the generations of the name.
 //!
-//! Only an elected group gives way by itself. An empty configured master usually has a wrong path or lacks its disk,
-//! and would copy the log to the wrong place.
+//! Only an empty elected group copies the other log without this command. An empty configured master usually has a
+//! wrong path or lacks its disk, and would copy the log to the wrong place.
 
 mod generations;
 mod plan;
