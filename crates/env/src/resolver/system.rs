@@ -7,6 +7,9 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
+use resolv_conf::Config;
+use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
+
 use super::name::is_denial;
 use crate::{Entropy, SystemEntropy};
 
@@ -16,22 +19,10 @@ const DNS_PORT: u16 = 53;
 /// glibc ignores further `nameserver` lines.
 const SERVERS_MAX: usize = 3;
 
-/// The record types A and AAAA.
-const ADDRESS_TYPES: [u8; 2] = [1, 28];
+const ADDRESS_TYPES: [TYPE; 2] = [TYPE::A, TYPE::AAAA];
 
-/// The layout of a message, and the flags in its header (RFC 1035, section 4.1).
-const HEADER_BYTES: usize = 12;
-const MESSAGE_BYTES_MAX: usize = 512;
-const LABEL_BYTES_MAX: u8 = 63;
-const CLASS_INTERNET: u8 = 1;
-const IS_RESPONSE: u16 = 0x8000;
-const IS_AUTHORITATIVE: u16 = 0x0400;
-const IS_TRUNCATED: u16 = 0x0200;
-const WANTS_RECURSION: u16 = 0x0100;
-const HAS_RECURSION: u16 = 0x0080;
-const CODE_MASK: u16 = 0x000F;
-const NO_ERROR: u16 = 0;
-const NO_SUCH_NAME: u16 = 3;
+/// The longest response over UDP to a query without extensions (RFC 1035, section 4.2.1).
+const RESPONSE_BYTES_MAX: usize = 512;
 
 /// Looks `host` up, and blocks meanwhile. The error is a denial only if the name does not exist.
 #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
@@ -44,7 +35,7 @@ pub(super) fn look_up(host: &str) -> io::Result<Vec<SocketAddr>> {
     if !is_denial(&error) || !hides_dns_failures(&read("/etc/nsswitch.conf")) {
         return Err(error);
     }
-    let settings = DnsSettings::parse(&read("/etc/resolv.conf"), &read("/proc/sys/kernel/hostname"));
+    let settings = DnsSettings::parse(&read("/etc/resolv.conf"), Config::new().get_system_domain());
     let names = settings.full_names(host);
     let denies_all = |server: &IpAddr| {
         let is_denied = |name: &String| ADDRESS_TYPES.iter().all(|kind| ask(*server, name, *kind).unwrap_or(false));
@@ -56,17 +47,13 @@ pub(super) fn look_up(host: &str) -> io::Result<Vec<SocketAddr>> {
     }
 }
 
-/// Returns the words of a line without its comment.
-fn words(line: &str) -> impl Iterator<Item = &str> {
-    line.split(['#', ';']).next().unwrap_or_default().split_whitespace()
-}
-
 /// Returns whether another source has the last word after DNS has failed. systemd's `resolve` is usually followed by an
 /// action that prevents this.
 fn hides_dns_failures(nsswitch: &str) -> bool {
     let line =
         nsswitch.lines().find_map(|line| line.trim_start().strip_prefix("hosts")?.trim_start().strip_prefix(':'));
-    let sources = Vec::from_iter(words(line.unwrap_or_default()));
+    let without_comment = line.and_then(|line| line.split('#').next()).unwrap_or_default();
+    let sources = Vec::from_iter(without_comment.split_whitespace());
     sources.windows(2).any(|pair| pair[0] == "dns" || pair[0] == "resolve" && !pair[1].starts_with('['))
 }
 
@@ -77,21 +64,19 @@ struct DnsSettings {
 }
 
 impl DnsSettings {
-    fn parse(text: &str, own_host_name: &str) -> DnsSettings {
-        let own_domain = own_host_name.trim().split_once('.').map(|(_, domain)| domain.to_owned());
-        let mut settings = DnsSettings { servers: Vec::new(), search_domains: Vec::from_iter(own_domain) };
-        for mut line in text.lines().map(words) {
-            match line.next() {
-                Some("nameserver") => settings.servers.extend(line.next().and_then(|ip| ip.parse::<IpAddr>().ok())),
-                Some("search" | "domain") => settings.search_domains = line.map(str::to_owned).collect(),
-                _ => {}
-            }
+    /// `own_domain` is the domain in this host's name.
+    fn parse(text: &str, own_domain: Option<String>) -> DnsSettings {
+        // glibc also skips what it does not understand.
+        let (config, _) = Config::parse_with_errors(text.as_bytes());
+        let mut servers = Vec::from_iter(config.nameservers.iter().take(SERVERS_MAX).map(IpAddr::from));
+        if servers.is_empty() {
+            servers.push(Ipv4Addr::LOCALHOST.into());
         }
-        settings.servers.truncate(SERVERS_MAX);
-        if settings.servers.is_empty() {
-            settings.servers.push(Ipv4Addr::LOCALHOST.into());
+        let mut search_domains = Vec::from_iter(config.get_last_search_or_domain().cloned());
+        if search_domains.is_empty() {
+            search_domains.extend(own_domain);
         }
-        settings
+        DnsSettings { servers, search_domains }
     }
 
     /// Returns every name that `host` may stand for. One failed query among them could hide the address.
@@ -102,40 +87,43 @@ impl DnsSettings {
 }
 
 /// Returns whether `server` says that `name` has no record of this kind.
-fn ask(server: IpAddr, name: &str, kind: u8) -> io::Result<bool> {
+fn ask(server: IpAddr, name: &str, kind: TYPE) -> io::Result<bool> {
     let [high, low, ..] = SystemEntropy.next_u64().to_be_bytes();
-    let query = encode_query([high, low], name, kind).ok_or(io::ErrorKind::InvalidInput)?;
+    let query = new_query(u16::from_be_bytes([high, low]), name, kind).map_err(io::Error::other)?;
     let wildcard: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((wildcard, 0))?;
     socket.connect((server, DNS_PORT))?;
     socket.set_read_timeout(Some(QUERY_TIMEOUT))?;
-    socket.send(&query)?;
-    let mut response = [0; MESSAGE_BYTES_MAX];
+    socket.send(&query.build_bytes_vec().map_err(io::Error::other)?)?;
+    let mut response = [0; RESPONSE_BYTES_MAX];
     let length = socket.recv(&mut response)?;
     Ok(is_negative_answer(&query, &response[..length]))
 }
 
-fn encode_query(id: [u8; 2], name: &str, kind: u8) -> Option<Vec<u8>> {
-    // The header counts one question and no records.
-    let mut query = [id, WANTS_RECURSION.to_be_bytes(), [0, 1], [0, 0], [0, 0], [0, 0]].concat();
-    for label in name.trim_end_matches('.').split('.') {
-        query.push(u8::try_from(label.len()).ok().filter(|length| (1..=LABEL_BYTES_MAX).contains(length))?);
-        query.extend_from_slice(label.as_bytes());
-    }
-    query.extend([0, 0, kind, 0, CLASS_INTERNET]);
-    Some(query)
+fn new_query(id: u16, name: &str, kind: TYPE) -> simple_dns::Result<Packet<'_>> {
+    let mut query = Packet::new_query(id);
+    query.set_flags(PacketFlag::RECURSION_DESIRED);
+    query.questions.push(Question::new(Name::new(name)?, kind.into(), CLASS::IN.into(), false));
+    Ok(query)
 }
 
-fn is_negative_answer(query: &[u8], response: &[u8]) -> bool {
-    let question = response.get(HEADER_BYTES..query.len());
-    if !question.is_some_and(|it| it.eq_ignore_ascii_case(&query[HEADER_BYTES..])) || response[..2] != query[..2] {
+fn is_negative_answer(query: &Packet<'_>, response: &[u8]) -> bool {
+    let Ok(response) = Packet::parse(response) else {
         return false;
-    }
-    let [flags, answers] = [2, 6].map(|at| u16::from_be_bytes([response[at], response[at + 1]]));
+    };
+    let has = |flag: PacketFlag| response.has_flags(flag);
+    let repeats_question = match (query.questions.as_slice(), response.questions.as_slice()) {
+        ([asked], [repeated]) => asked.qname == repeated.qname && asked.qtype == repeated.qtype,
+        _ => false,
+    };
     // An empty answer from a server that neither owns the name nor recurses only refers to other servers.
-    let is_empty = answers == 0 && flags & IS_TRUNCATED == 0 && flags & (IS_AUTHORITATIVE | HAS_RECURSION) != 0;
-    let code = flags & CODE_MASK;
-    flags & IS_RESPONSE != 0 && (code == NO_SUCH_NAME || code == NO_ERROR && is_empty)
+    let is_final = has(PacketFlag::AUTHORITATIVE_ANSWER) || has(PacketFlag::RECURSION_AVAILABLE);
+    let is_negative = match response.rcode() {
+        RCODE::NameError => true,
+        RCODE::NoError => is_final && response.answers.is_empty() && !has(PacketFlag::TRUNCATION),
+        _ => false,
+    };
+    has(PacketFlag::RESPONSE) && response.id() == query.id() && repeats_question && is_negative
 }
 
 #[cfg(test)]
@@ -159,21 +147,26 @@ mod tests {
 
     #[test]
     fn a_name_is_checked_in_every_search_domain() {
-        let settings = DnsSettings::parse("nameserver ::1 # near\ndomain old\nsearch a.test . b.test\n", "me.home\n");
+        let parse = |text: &str| DnsSettings::parse(text, Some("home".to_owned()));
+        let settings = parse("options unknown\nnameserver ::1 # near\ndomain old\nsearch a.test . b.test\n");
         assert_eq!(settings.servers, [IpAddr::from(Ipv6Addr::LOCALHOST)]);
         assert_eq!(settings.full_names("peer"), ["peer.a.test", "peer.b.test", "peer"]);
         assert_eq!(settings.full_names("peer."), ["peer."]);
-        assert_eq!(DnsSettings::parse("", "me.home\n").full_names("peer"), ["peer.home", "peer"]);
+        assert_eq!(parse("").full_names("peer"), ["peer.home", "peer"]);
+        assert_eq!(parse("").servers, [IpAddr::from(Ipv4Addr::LOCALHOST)]);
     }
 
     #[test]
     fn only_a_complete_negative_answer_to_the_query_is_a_denial() {
-        let query = encode_query([7, 7], "peer.test.", 1).unwrap();
-        assert_eq!(query[HEADER_BYTES..], *b"\x04peer\x04test\0\0\x01\0\x01");
+        const ADDRESS_RECORD: &[u8] = b"\xC0\x0C\0\x01\0\x01\0\0\0\x01\0\x04\x7F\0\0\x01";
+        let query = new_query(7, "peer.test.", TYPE::A).unwrap();
+        let sent = query.build_bytes_vec().unwrap();
+        assert_eq!(sent, b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x04peer\x04test\0\0\x01\0\x01");
         let response = |flags: u16, answers: u8| {
-            let mut response = query.clone();
+            let mut response = sent.clone();
             response[2..4].copy_from_slice(&flags.to_be_bytes());
             response[7] = answers;
+            response.extend(ADDRESS_RECORD.repeat(usize::from(answers)));
             response
         };
         for (flags, answers, expected, case) in [
@@ -184,12 +177,17 @@ mod tests {
             (0x8185, 0, false, "a refusal"),
             (0x8100, 0, false, "a referral"),
             (0x8380, 0, false, "a truncated answer"),
+            (0x0183, 0, false, "a query"),
         ] {
             assert_eq!(is_negative_answer(&query, &response(flags, answers)), expected, "{case}");
         }
         let denial = response(0x8183, 0);
-        assert!(!is_negative_answer(&encode_query([7, 8], "peer.test", 1).unwrap(), &denial));
-        assert!(!is_negative_answer(&encode_query([7, 7], "else.test", 1).unwrap(), &denial));
+        let answers =
+            |id: u16, name: &str, kind: TYPE| is_negative_answer(&new_query(id, name, kind).unwrap(), &denial);
+        assert!(answers(7, "PEER.test", TYPE::A));
+        assert!(!answers(8, "peer.test", TYPE::A));
+        assert!(!answers(7, "else.test", TYPE::A));
+        assert!(!answers(7, "peer.test", TYPE::AAAA));
         assert!(!is_negative_answer(&query, &denial[..5]));
     }
 }
