@@ -40,7 +40,6 @@ mod table;
 pub mod testing;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
 pub mod trust;
 pub mod user_set;
 pub mod users_file;

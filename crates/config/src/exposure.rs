@@ -35,7 +35,6 @@ const UNNAMED_SERVERS_WARNING: &str = "not set, so these ports refuse the slaves
                                        file does not name; set it, or list them in trusted_networks";
 
 /// Returns the two ways to let a refused client in.
-#[doc(hidden)]
 pub fn access_remedies() -> String {
     format!(
         "list the clients' networks in the server's trusted_networks of [security] or {TRUSTED_NETWORKS_VARIABLE}, or \
@@ -46,7 +45,6 @@ pub fn access_remedies() -> String {
 
 impl Config {
     /// Fails if the file evidently serves other machines, but would refuse their clients.
-    #[doc(hidden)]
     pub fn check_exposure(&self) -> Result<(), Errors> {
         let is_undecided = self.trusted_networks.is_none() && self.serves_clients_without_credentials();
         let Some((place, host)) = self.first_remote_host().filter(|_| is_undecided) else { return Ok(()) };
@@ -74,7 +72,6 @@ impl Config {
     }
 
     /// Returns whether a broker has users. `[defaults]` counts too, because it speaks for the brokers of other hosts.
-    #[doc(hidden)]
     pub fn has_broker_users(&self) -> bool {
         let is_default = |key: &str| {
             let entry = self.defaults.iter().rfind(|entry| entry.key == key);

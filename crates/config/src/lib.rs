@@ -32,7 +32,6 @@ mod access;
 mod acl_files;
 mod address_server;
 mod address_updates;
-#[doc(hidden)]
 pub mod advice;
 mod archive;
 mod brokers_by_host;
@@ -59,7 +58,6 @@ mod metrics_port;
 mod name_servers;
 mod named_servers;
 mod parse_value;
-#[doc(hidden)]
 pub mod pasted_text;
 mod peer_history;
 mod properties;
@@ -74,7 +72,6 @@ mod risks;
 mod rules;
 mod secrets;
 mod security;
-#[doc(hidden)]
 pub mod security_directory;
 mod summary;
 mod system_properties;
@@ -99,14 +96,12 @@ pub use checked::{
 pub use checked::{ArchiveOptions, ArchiveTimes, BrokerAccess, PortAccess, Security, Whitelist};
 pub use checked::{ClientNetworks, ControllerMode};
 pub use cluster_file::{
-    ClusterFile, ClusterHost, HostChoice, MACHINE_NAME_VARIABLE, OTHER_DOMAIN_WARNING, RemoteConfig,
+    ClusterFile, ClusterHost, DrillSite, HostChoice, MACHINE_NAME_VARIABLE, OTHER_DOMAIN_WARNING, RemoteConfig,
+    promoted_file,
 };
-#[doc(hidden)]
-pub use cluster_file::{DrillSite, promoted_file};
 pub use data_dirs::DefaultDataDir;
 pub use diff::KeyChange;
 pub use error::{Error, Errors, PathCollision, SourceLocation, Warning, Warnings};
-#[doc(hidden)]
 pub use exposure::access_remedies;
 pub use host_env::{HostEnv, ReadFile, Variable};
 pub use java_server::{JavaOptions, JavaServer, Override};

@@ -8,7 +8,6 @@ impl Config {
     /// Returns the `host:port` of each named server. The port is 0 if the entry stands for a whole host.
     ///
     /// While DNS denies a name, only an open port keeps it trusted. For a Proxy's host, that is the admin port.
-    #[doc(hidden)]
     pub fn named_servers(&self) -> BTreeSet<String> {
         let mut servers = BTreeSet::from_iter(self.listed_hosts.iter().map(|host| format!("{}:0", host.address)));
         servers.extend(self.listed_hosts.iter().filter_map(|host| host.admin_address.clone()));
@@ -23,7 +22,6 @@ impl Config {
 
 impl Broker {
     /// Returns the `host:port` of its Raft peers, its Controllers and its configured master.
-    #[doc(hidden)]
     pub fn named_servers(&self) -> Vec<String> {
         let members = self.dledger.iter().flat_map(|group| &group.peers).map(|peer| &peer.address);
         let controllers = self.controller_mode.iter().flat_map(|mode| &mode.controllers);
@@ -33,7 +31,6 @@ impl Broker {
 
 impl Controller {
     /// Returns the `host:port` of each member of its group.
-    #[doc(hidden)]
     pub fn named_servers(&self) -> Vec<String> {
         self.peers.iter().map(|peer| peer.address.clone()).collect()
     }

@@ -27,7 +27,6 @@ const STAND_IN: &str = r#"{"username":"unknown","password":"unknown","accessKey"
 
 /// Returns an environment with a stand-in for each secret that the configuration `text` names and this machine cannot
 /// read. It serves only to validate the rest of a file that is meant for other machines.
-#[doc(hidden)]
 #[must_use]
 pub fn with_stand_in_secrets(host_env: HostEnv, text: &str) -> HostEnv {
     let HostEnv { read, var, .. } = host_env;

@@ -68,7 +68,6 @@ pub fn is_disk_full(error: &io::Error) -> bool {
 }
 
 /// Whether a call failed because a file is missing, too short or on bad blocks, and not for lack of rights or resources.
-#[doc(hidden)]
 #[must_use]
 pub fn is_file_damaged(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof)
@@ -174,7 +173,6 @@ pub trait Disk: Send + Sync {
     /// accepts, with everything below them, and from `dir` itself if it holds nothing else. Files of another owner are
     /// left alone, and a warning is logged if data stays readable. Once that is done, a call reads only `dir` itself.
     /// An in-memory disk has no permissions, so the default does nothing.
-    #[doc(hidden)]
     fn close_to_others(&self, _dir: &Path, _is_own: &dyn Fn(&str) -> bool) {}
 
     /// Lists a directory sorted by name, without `lost+found`. A missing directory is treated as empty.

@@ -68,7 +68,6 @@ pub use child_process::TemporaryDir;
 pub use child_process::{ChildPriority, ChildProcess, claim_port, raise_file_limit};
 pub use clock::sleep_or_pending;
 pub use clock::{Clock, SystemClock};
-#[doc(hidden)]
 pub use cluster_id::{ClusterId, OtherCluster};
 pub use disk::{
     DeviceId, DirEntry, Disk, DiskSpace, File, Freeing, Inodes, LockGuard, OpenMode, PoolId, SpacePool, Volume,
@@ -76,19 +75,14 @@ pub use disk::{
 pub use disk::{is_disk_full, is_file_damaged};
 pub use entropy::{Entropy, SystemEntropy};
 pub use fd_usage::FdUsage;
-#[doc(hidden)]
 pub use file_modes::{close_stdout_to_others, create_public_dir};
 pub use home_dir::{is_same_file, passwd_home};
 pub use host_name::host_name;
-#[doc(hidden)]
-pub use local_address::interface_addresses;
-pub use local_address::local_address;
+pub use local_address::{interface_addresses, local_address};
 pub use memory_guard::{MemoryGuard, MemoryShortage};
 pub use objects::{ObjectDirectory, ObjectEntry, ObjectPage, ObjectStore};
 pub use output::Output;
-pub use pool::{Device, IoPool, Job, JobLength, PoolError, PoolFull, PoolShare, RejectedJob};
-#[doc(hidden)]
-pub use pool::{IoTotals, IoUsage};
+pub use pool::{Device, IoPool, IoTotals, IoUsage, Job, JobLength, PoolError, PoolFull, PoolShare, RejectedJob};
 pub use private_files::other_owner_if_root;
 pub use private_files::{create_private_dir, create_private_file, is_shared_dir};
 pub use process_tree::{Descendant, descendants};

@@ -51,7 +51,6 @@ impl RotatedFile {
     }
 
     /// Keeps the log from other users than its owner and group, and removes their permissions from its existing files.
-    #[doc(hidden)]
     #[must_use]
     pub fn closed_to_others(self) -> RotatedFile {
         let rotated = (1..self.max_files).map(|number| self.rotated_path(number));

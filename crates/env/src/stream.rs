@@ -98,7 +98,6 @@ impl Stream {
     ///
     /// # Errors
     /// See [`Resolver::connect`].
-    #[doc(hidden)]
     pub async fn connect_from(source: IpAddr, address: &str) -> io::Result<Stream> {
         let attempt = |remote| async move {
             let connecting = async {
@@ -160,12 +159,11 @@ impl Stream {
     }
 
     /// Returns the client that a peer has reported although it is no listed load balancer.
-    #[doc(hidden)]
     pub fn claimed_client(&self) -> Option<IpAddr> {
         self.claimed_client
     }
 
-    #[doc(hidden)]
+    /// Sets the address that [`Stream::claimed_client`] returns.
     pub fn set_claimed_client(&mut self, client: IpAddr) {
         self.claimed_client = Some(client);
     }

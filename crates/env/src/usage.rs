@@ -27,7 +27,6 @@ impl ProcessUsage {
     }
 
     /// Returns the CPU time of this process. Unlike `cpu`, it is exact and needs no `/proc`.
-    #[doc(hidden)]
     #[must_use]
     pub fn cpu_of_this_process() -> Duration {
         Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime)).unwrap_or_default()

@@ -118,7 +118,6 @@ fn shell_quote(path: &Path) -> String {
 }
 
 /// Returns `text` in a form that a shell reads as one word.
-#[doc(hidden)]
 #[must_use]
 pub fn shell_word(text: &str) -> String {
     let is_plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:,=+@%".contains(c));

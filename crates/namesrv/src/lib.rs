@@ -36,7 +36,6 @@ mod settings;
 mod table;
 
 pub use error::{Error, StartError};
-#[doc(hidden)]
 pub use refusals::Refusals;
 pub use service::{Handle, Options, RouteCounts, start, start_embedded, start_with_credentials};
 pub use settings::Settings;

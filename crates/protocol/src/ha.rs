@@ -59,7 +59,6 @@ const RESTORED_END_MARKER: i32 = -1;
 const CLUSTER_ID_MARKER: i32 = -3;
 
 /// Value of the epoch field that marks the offer of a sample of the log, the request for one, and the response.
-#[doc(hidden)]
 pub const SAMPLE_MARKER: i32 = -2;
 
 /// Size of a slave's handshake in bytes, without the term.
@@ -247,7 +246,6 @@ impl Hello {
 
 impl Welcome {
     /// Announces that the master answers requests for samples. Call it before [`Welcome::announce_restored_end`].
-    #[doc(hidden)]
     pub fn offer_samples(&mut self) {
         // The first entry is always an epoch, whatever its number.
         if !self.epochs.is_empty() {
@@ -256,14 +254,12 @@ impl Welcome {
     }
 
     /// Returns whether the master answers requests for samples.
-    #[doc(hidden)]
     pub fn offers_samples(&self) -> bool {
         self.epochs.iter().any(|entry| entry.number == SAMPLE_MARKER)
     }
 
     /// Adds the master's cluster id, which must have no zero byte. Does nothing if there are no epochs, for the same reason
     /// as [`Welcome::offer_samples`].
-    #[doc(hidden)]
     pub fn announce_cluster_id(&mut self, id: &str) {
         let Some(newest) = self.epochs.iter().rposition(|entry| entry.number >= 0) else { return };
         let entries = id.as_bytes().chunks(size_of::<i64>()).map(|chunk| {
@@ -277,7 +273,6 @@ impl Welcome {
     }
 
     /// Returns the id that was passed to [`Welcome::announce_cluster_id`].
-    #[doc(hidden)]
     pub fn cluster_id(&self) -> Option<Vec<u8>> {
         let entries = self.epochs.iter().filter(|entry| entry.number == CLUSTER_ID_MARKER);
         let id = Vec::from_iter(entries.flat_map(|entry| entry.start.0.to_be_bytes()).filter(|byte| *byte != 0));

@@ -20,29 +20,22 @@ pub mod batch;
 pub mod body;
 pub mod codes;
 pub mod command;
-#[doc(hidden)]
 pub mod delivery_limit;
-#[doc(hidden)]
 pub mod dledger_entry;
 pub mod filter;
-#[doc(hidden)]
 pub mod forwarded;
 pub mod frame;
-#[doc(hidden)]
 pub mod generation;
 pub mod ha;
 pub mod headers;
-#[doc(hidden)]
 pub mod host_port;
 pub mod ids;
 pub mod java_hash;
 pub mod json;
 pub mod lite;
 pub mod lmq;
-#[doc(hidden)]
 pub mod long_poll;
 pub mod message_id;
-#[doc(hidden)]
 pub mod metadata_rules;
 pub mod networks;
 pub mod pop;
@@ -52,9 +45,7 @@ pub mod raft;
 pub mod recall;
 pub mod record;
 pub mod requests;
-#[doc(hidden)]
 pub mod retention;
-#[doc(hidden)]
 pub mod safe_text;
 mod scan;
 pub mod short_text;
@@ -63,5 +54,4 @@ pub mod sys_flag;
 pub mod timer;
 pub mod topic_name;
 pub mod trace_record;
-#[doc(hidden)]
 pub mod typed_text;

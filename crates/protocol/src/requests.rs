@@ -136,7 +136,6 @@ pub enum Permission {
 }
 
 /// Which replica handles a request that reaches a former master while clients still have it in their routes.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handling {
     /// The replica that received it. Tools and other replicas choose whom they ask, and expect that replica's state.

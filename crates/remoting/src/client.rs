@@ -131,7 +131,6 @@ impl Client {
     }
 
     /// Limits the delay after a failed connection attempt, for a caller that must notice a server's return at once.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_backoff_max(self, backoff_max: Duration) -> Client {
         Client { backoff_max, ..self }
@@ -149,7 +148,6 @@ impl Client {
 
     /// Gives the first lookup of each host name a timeout of its own. A server retries and then finds the late answer, but
     /// a command makes only one attempt.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_first_lookup_timeout(self, timeout: Duration) -> Client {
         Client { first_lookup_timeout: Some(timeout), ..self }
@@ -268,7 +266,6 @@ impl Client {
     }
 
     /// Lets the next call connect immediately, without disturbing a connection or an attempt that others are using.
-    #[doc(hidden)]
     pub fn reset_backoff(&self, address: &str) {
         if let Some(peer) = self.shared.peers.lock().get(address)
             && let Ok(mut backoff) = peer.backoff.try_lock()

@@ -23,7 +23,6 @@ pub trait Greeter: Send + Sync {
 
     /// Runs when the port has stopped accepting connections. The open ones are served until the future completes, so
     /// their clients can be sent elsewhere.
-    #[doc(hidden)]
     fn dismiss_clients(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(async {})
     }

@@ -39,7 +39,6 @@
 use std::time::Duration;
 
 mod activity;
-#[doc(hidden)]
 pub mod address_server;
 mod backpressure;
 mod budget;
@@ -55,12 +54,10 @@ mod limits;
 mod listener;
 mod local;
 mod local_ports;
-#[doc(hidden)]
 pub mod lookup;
 mod open_set;
 mod outbound;
 mod outgoing;
-#[doc(hidden)]
 pub mod proxy_header;
 mod request;
 mod reservation;

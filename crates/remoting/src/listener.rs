@@ -79,7 +79,6 @@ impl Listener {
 
     /// Sets the trust by which the service judges connections. The port then gives a stranger's name time to resolve,
     /// and closes the connections that lose their standing.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_trust(self, trust: Option<PortTrust>) -> Listener {
         Listener { trust, ..self }

@@ -300,13 +300,11 @@ impl ReplySlot {
     }
 
     /// Records that access control uses the broker's users of this generation, or newer ones.
-    #[doc(hidden)]
     pub fn set_users_generation(&mut self, generation: u64) {
         self.users_generation = Some(generation);
     }
 
     /// Returns `None` if the request was not checked against a broker's users.
-    #[doc(hidden)]
     #[must_use]
     pub fn users_generation(&self) -> Option<u64> {
         self.users_generation

@@ -28,13 +28,12 @@ impl TransportSecurity {
     }
 
     /// Makes outgoing connections present `cluster_id`, and refuses the peers that present another one.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_cluster_id(self, cluster_id: Option<Arc<ClusterId>>) -> TransportSecurity {
         TransportSecurity { cluster_id, ..self }
     }
 
-    #[doc(hidden)]
+    /// Returns the id that outgoing connections present.
     pub fn cluster_id(&self) -> Option<&Arc<ClusterId>> {
         self.cluster_id.as_ref()
     }

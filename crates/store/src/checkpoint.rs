@@ -70,7 +70,6 @@ pub(crate) struct CheckpointExtension {
 
 impl Checkpoint {
     /// Returns the store time of the newest message that the checkpoint covers, if there is one.
-    #[doc(hidden)]
     #[must_use]
     pub fn newest_store_time(&self) -> Option<Millis> {
         Some(self.log_time).filter(|time| time.0 > 0)

@@ -23,6 +23,7 @@ pub use rule::{KnownPeers, PortRule};
 
 /// The kinds of ports that the log and the metrics distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "each variant names the server or protocol of the port")]
 pub enum PortKind {
     Broker,
     Proxy,
@@ -35,9 +36,11 @@ pub enum PortKind {
 }
 
 impl PortKind {
+    /// Every kind, in the order of declaration.
     pub const ALL: [PortKind; 8] =
         [Self::Broker, Self::Proxy, Self::NameServer, Self::Controller, Self::Admin, Self::Ha, Self::Raft, Self::Http];
 
+    /// Returns the name that the log and the metrics use.
     pub fn label(self) -> &'static str {
         match self {
             PortKind::Broker => "broker",
@@ -124,6 +127,7 @@ impl Trust {
         self.0.last_refusal.subscribe()
     }
 
+    /// Returns the number of refusals on all ports of this kind.
     pub fn refusal_count(&self, kind: PortKind) -> u64 {
         self.0.refusal_counts[kind as usize].load(Ordering::Relaxed)
     }
@@ -169,6 +173,7 @@ pub struct PortTrust {
 }
 
 impl PortTrust {
+    /// Returns whether even the [`KnownPeers`] need credentials.
     pub fn requires_credentials(&self) -> bool {
         self.rule.requires_credentials
     }

@@ -55,7 +55,6 @@ pub struct Broker {
     /// Options for automatically created topics and groups.
     pub topics: Topics,
     /// The groups that are deleted when they are idle.
-    #[doc(hidden)]
     pub expiring_groups: ExpiringGroups,
     /// Options for transaction check-backs.
     pub transactions: Transactions,
@@ -83,16 +82,12 @@ pub struct Broker {
     /// is configured entirely in the TOML file.
     pub origin: Option<PathBuf>,
     /// The addresses of the other replicas, if a cluster file lists them.
-    #[doc(hidden)]
     pub listed_replicas: Vec<String>,
     /// Those of them that the file makes learners, in DLedger or Controller mode.
-    #[doc(hidden)]
     pub listed_learners: Vec<String>,
     /// Whether a cluster file names no HA mode for this broker, so that the number of its hosts decides.
-    #[doc(hidden)]
     pub has_implied_mode: bool,
     /// `raft.standbys`: the members of the DLedger group that keep a copy for another site.
-    #[doc(hidden)]
     pub standbys: Vec<u32>,
     /// The new `listenPort`, if it was changed at run time. The broker advertises it but keeps listening on `ports`.
     pub(crate) advertised_port: Option<u16>,
@@ -114,7 +109,6 @@ impl Broker {
     }
 
     /// Returns whether this broker is a standby of its DLedger group.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_standby(&self) -> bool {
         self.dledger.as_ref().is_some_and(|group| self.standbys.contains(&group.me))
@@ -129,7 +123,6 @@ impl Broker {
 
     /// Returns the smallest SyncStateSet with which a master in Controller mode accepts messages. `known_replicas` and
     /// `known_learners` are what the broker has found out about its group; the former include the latter.
-    #[doc(hidden)]
     #[must_use]
     pub fn min_sync_state_set(&self, known_replicas: usize, known_learners: usize) -> usize {
         let Replication { total, in_sync, min_in_sync, .. } = self.replication;
@@ -414,7 +407,6 @@ impl Topics {
 }
 
 /// The consumer groups that are deleted when they are idle.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpiringGroups {
     /// `groups.expiring_prefixes`. None of them is empty.

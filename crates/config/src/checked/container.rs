@@ -352,7 +352,6 @@ pub struct Proxy {
     pub creates_topics: bool,
     /// Whether topics and groups get the attributes for lite and priority messages on first use. This has no key and is
     /// only for `mqcontainer dev`, because it lets any client change them.
-    #[doc(hidden)]
     pub configures_on_first_use: bool,
     /// `topics.broker_absence_timeout`: how long a broker group may lack a writable master. After that, the Proxy
     /// reassigns its FIFO message groups and lite topics to other queues.

@@ -64,7 +64,6 @@ pub struct Config {
     /// `[security]`.
     pub security: Security,
     /// `trusted_networks` of `[security]`, or `None` if neither that key nor its variable is set.
-    #[doc(hidden)]
     pub trusted_networks: Option<mqcontainer_auth::AddressList>,
     /// `[tls]`.
     pub tls: super::Tls,
@@ -77,7 +76,6 @@ pub struct Config {
     /// The host, if the file is a cluster file.
     pub cluster_host: Option<super::ClusterHost>,
     /// All hosts of a cluster file, sorted by id.
-    #[doc(hidden)]
     pub listed_hosts: Vec<mqcontainer_protocol::body::hosts::ListedHost>,
     /// The addresses of their admin ports, by name.
     pub admin_addresses: std::collections::BTreeMap<String, String>,

@@ -58,7 +58,6 @@ pub struct PortAccess {
 
 impl Security {
     /// Returns `trust` as it applies to a kind of port. Brokers and the Proxy consult it only if they have no users.
-    #[doc(hidden)]
     pub fn port_trust(&self, trust: &Trust, kind: PortKind) -> PortTrust {
         let access = match kind {
             PortKind::Broker | PortKind::Proxy => &PortAccess::default(),

@@ -60,7 +60,6 @@ pub struct ClusterHost {
 
 impl Config {
     /// Returns the address at which other machines reach the admin port, if a cluster file lists this host.
-    #[doc(hidden)]
     pub fn listed_admin_address(&self) -> Option<String> {
         let name = &self.cluster_host.as_ref()?.name;
         let host = self.listed_hosts.iter().find(|host| host.name == *name)?;
@@ -68,7 +67,6 @@ impl Config {
     }
 
     /// Returns whether a cluster file marks this host as a standby.
-    #[doc(hidden)]
     pub fn is_standby_host(&self) -> bool {
         let is_own = |host: &ListedHost| self.cluster_host.as_ref().is_some_and(|own| own.name == host.name);
         self.listed_hosts.iter().any(|host| host.is_standby && is_own(host))

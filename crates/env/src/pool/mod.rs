@@ -194,28 +194,24 @@ impl IoPool {
     }
 
     /// Returns a handle to the same pool with a new account, which covers the jobs of all shares that it creates.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_account(&self) -> IoPool {
         IoPool { account: Some(Arc::default()), ..self.clone() }
     }
 
     /// Returns this handle's account. Without one, the usage stays zero.
-    #[doc(hidden)]
     #[must_use]
     pub fn account(&self) -> Arc<IoUsage> {
         self.account.clone().unwrap_or_default()
     }
 
     /// Returns the sums over all jobs of the pool.
-    #[doc(hidden)]
     #[must_use]
     pub fn totals(&self) -> IoTotals {
         self.queue.usage.totals()
     }
 
     /// Returns the number of threads that one of several shares may occupy.
-    #[doc(hidden)]
     #[must_use]
     pub fn threads_per_share(&self) -> usize {
         self.queue.scheduler.lock().thread_limit(/* has_competitors */ true)

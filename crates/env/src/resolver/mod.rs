@@ -185,7 +185,6 @@ impl Resolver {
 
     /// Returns the last known addresses of `address` (`host:port`) without a lookup, or none if the name and all
     /// servers under it are gone.
-    #[doc(hidden)]
     pub fn known_addresses(&self, address: &str) -> Vec<IpAddr> {
         match Target::parse(address) {
             Ok(Target::Ip(address)) => vec![address.ip()],

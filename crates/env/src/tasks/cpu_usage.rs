@@ -39,7 +39,6 @@ impl CpuUsage {
 
 impl Tasks {
     /// Returns the number of the main runtime's worker threads, without the spare one. Call it within a runtime.
-    #[doc(hidden)]
     #[must_use]
     pub fn worker_threads(&self) -> usize {
         let workers = self.main_runtime().metrics().num_workers();
@@ -47,7 +46,6 @@ impl Tasks {
     }
 
     /// Returns how long the workers of both runtimes have been running tasks of any kind. Call it within a runtime.
-    #[doc(hidden)]
     #[must_use]
     pub fn worker_busy_time(&self) -> Duration {
         let busy_time = |runtime: &Handle| -> Duration {

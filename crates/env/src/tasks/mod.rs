@@ -192,7 +192,6 @@ impl Tasks {
 
     /// Returns a handle to the same group whose tasks, and those of its children, run before the brokers' tasks. It is
     /// for the short work on which a leadership depends.
-    #[doc(hidden)]
     #[must_use]
     pub fn urgent(&self) -> Tasks {
         Tasks { class: Class::Urgent(Arc::clone(&self.shares)), ..self.clone() }

@@ -36,7 +36,6 @@ impl Tasks {
 
     /// Returns whether a task of the calling thread waits for a long computation, an archive or a name lookup. Simulated
     /// time must not run ahead of such work.
-    #[doc(hidden)]
     #[must_use]
     pub fn waits_for_another_thread() -> bool {
         THREAD_WAITS.with(Arc::strong_count) > 1

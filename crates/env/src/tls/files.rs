@@ -114,14 +114,12 @@ impl TlsFiles {
     }
 
     /// Returns the certificates in use.
-    #[doc(hidden)]
     #[must_use]
     pub fn certificates(&self) -> Arc<LoadedCertificates> {
         Arc::clone(&self.certificates.lock())
     }
 
     /// Loads changed files without waiting for them to settle, for a caller who knows that they are complete. It blocks.
-    #[doc(hidden)]
     pub fn reload_now(&self, disk: &dyn Disk) {
         if self.reload_if_settled(disk) {
             self.reload_if_settled(disk);

@@ -161,7 +161,6 @@ pub async fn start_with_credentials(
 ///
 /// # Errors
 /// The key-value configuration cannot be read.
-#[doc(hidden)]
 pub async fn start_embedded(
     options: Options,
     embedding: &Embedding,
@@ -223,7 +222,6 @@ impl Handle {
 
     /// Keeps brokers registered when their connections close. Call it before stopping the listeners, so that the last
     /// answers are complete, and the next start waits for those brokers.
-    #[doc(hidden)]
     pub fn prepare_to_stop(&self) {
         self.closed.are_ignored.store(true, Ordering::Relaxed);
     }

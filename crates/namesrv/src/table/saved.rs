@@ -33,7 +33,6 @@ const SAVED_TOPICS_MAX: usize = 10_000;
 
 /// What a NameServer knows about the container that it runs in.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Embedding {
     /// The NameServer's port. Brokers that were saved under another port are ignored, because unrelated NameServers on
     /// one machine share the default `kvConfigPath`.

@@ -12,12 +12,10 @@ use crate::json::enum_or_default;
 
 /// A field of the response that says that a group has no connections. It is set if the group must not expire, because
 /// it is paused or was in use until recently. Java brokers never set it.
-#[doc(hidden)]
 pub const GROUP_IN_USE_FIELD: &str = "groupInUse";
 
 /// A field of the response about an expiring group's connections: the milliseconds since the group may have started on
 /// this broker. Java brokers and those up to 0.1.5 never set it.
-#[doc(hidden)]
 pub const GROUP_AGE_FIELD: &str = "groupAge";
 
 /// Java: `Connection`.

@@ -8,7 +8,6 @@ use super::data_version::DataVersion;
 use super::heartbeat::SubscriptionData;
 
 /// A field of the response to GET_SUBSCRIPTIONGROUP_CONFIG that marks an expiring group.
-#[doc(hidden)]
 pub const EXPIRING_FIELD: &str = "expiring";
 
 /// Java: `SubscriptionGroupConfig`.

@@ -7,58 +7,41 @@
 
 pub mod access;
 pub mod assignment;
-#[doc(hidden)]
 pub mod condition;
 pub mod connection;
 pub mod consume_queue;
 pub mod controller;
 pub mod data_version;
-#[doc(hidden)]
 pub mod disk;
 pub mod epochs;
-#[doc(hidden)]
 pub mod findings;
 pub mod group;
 pub mod heartbeat;
-#[doc(hidden)]
 pub mod hosts;
 pub mod lite;
 pub mod lock;
-#[doc(hidden)]
 pub mod log_copy;
-#[doc(hidden)]
 pub mod log_sample;
-#[doc(hidden)]
 pub mod maintenance;
 pub mod oversized;
 pub mod pop;
 pub mod progress;
 pub mod queue_ends;
-#[doc(hidden)]
 pub mod queue_layout;
-#[doc(hidden)]
 pub mod reachability;
 pub mod register;
-#[doc(hidden)]
 pub mod reload;
-#[doc(hidden)]
 pub mod restart;
-#[doc(hidden)]
 pub mod resync;
 pub mod route;
-#[doc(hidden)]
 pub mod security;
-#[doc(hidden)]
 pub mod standby;
 pub mod static_topic;
 pub mod stats;
 pub mod timer;
 pub mod topic;
-#[doc(hidden)]
 pub mod trace;
-#[doc(hidden)]
 pub mod verify;
-#[doc(hidden)]
 pub mod waits;
 
 use serde::{Deserialize, Serialize};

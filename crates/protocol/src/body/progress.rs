@@ -16,7 +16,6 @@ pub const WITH_LAG_FIELD: &str = "withLag";
 
 /// A field of QUERY_TOPICS_BY_CONSUMER that also asks for the topics that the group reads without having an offset in
 /// them. Java brokers ignore it.
-#[doc(hidden)]
 pub const WITH_UNSTARTED_FIELD: &str = "withUnstarted";
 
 /// An optional field of GET_GROUP_PROGRESS, with further topics separated by `;`.

@@ -103,7 +103,6 @@ pub struct MissingBroker {
 /// What an mqcontainer NameServer remembers about a broker name, also across its restarts (GET_BROKER_RECORD).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[doc(hidden)]
 pub struct BrokerRecord {
     /// The address of a replica that has reported data, preferably the latest master. `None` if no replica has.
     #[serde(skip_serializing_if = "Option::is_none")]

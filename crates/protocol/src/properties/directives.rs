@@ -58,7 +58,6 @@ impl<'p> Directives<'p> {
     }
 
     /// Like [`Directives::parse`], but returns `None` if [`value::check`] refuses a property.
-    #[doc(hidden)]
     #[must_use]
     pub fn parse_if_valid(properties: &'p str) -> Option<Directives<'p>> {
         let mut is_valid = true;

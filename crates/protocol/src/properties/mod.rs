@@ -11,7 +11,6 @@ use super::scan;
 mod directives;
 /// Names of properties with a meaning to brokers (`MessageConst`).
 pub mod key;
-#[doc(hidden)]
 pub mod value;
 
 pub use directives::Directives;

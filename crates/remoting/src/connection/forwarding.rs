@@ -48,7 +48,6 @@ impl Connection {
     /// write if their results have arrived together. A timeout is detected up to one sweep interval late.
     ///
     /// `respond` may run on any task, even that of a server in this process, so it must be brief and must not block.
-    #[doc(hidden)]
     pub fn forward(
         &self,
         mut command: Command,

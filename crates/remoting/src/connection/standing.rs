@@ -9,7 +9,6 @@ use super::Connection;
 impl Connection {
     /// Returns whether the port admits this connection without credentials. If it did so before and no longer does, the
     /// connection is closed, because its long polls and registrations would still receive messages.
-    #[doc(hidden)]
     pub fn has_standing(&self, trust: &PortTrust) -> bool {
         let was_admitted = self.was_admitted();
         let is_admitted = trust.admits_connection(&self.shared.standing, || self.origin());
@@ -19,13 +18,12 @@ impl Connection {
         is_admitted
     }
 
-    #[doc(hidden)]
+    /// Returns the peer's address, and the client that the peer claims to speak for.
     pub fn origin(&self) -> Origin {
         Origin { address: self.remote().ip(), claimed_client: self.shared.claimed_client.get().copied() }
     }
 
     /// Returns whether the client runs in this process.
-    #[doc(hidden)]
     pub fn is_in_process(&self) -> bool {
         self.shared.local_client.get().is_some()
     }

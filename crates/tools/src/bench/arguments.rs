@@ -68,14 +68,12 @@ impl Arguments {
     }
 
     /// Returns whether the command is `bench colocated`, which starts its own brokers.
-    #[doc(hidden)]
     #[must_use]
     pub fn starts_brokers(&self) -> bool {
         matches!(self.command, Command::Colocated(_))
     }
 
     /// Makes `bench colocated` measure the brokers of the file at `path`, given the configuration of each of its hosts.
-    #[doc(hidden)]
     pub fn set_measured_file(&mut self, path: &Path, hosts: Vec<Config>) {
         if let Command::Colocated(arguments) = &mut self.command {
             arguments.file = Some(colocated::ConfigFile { path: path.to_owned(), hosts });
