@@ -13,7 +13,8 @@ use super::{Contender, Measurement, files, toolchain, wait_for};
 use crate::Result;
 
 const QUEUES: u32 = 16;
-/// A consumer has kept up if it gets the last message at most this long after the end of the load.
+/// A consumer has kept up if it gets the last message at most this long after the end of the load. One that falls
+/// behind gets many messages per request, which would make the server look cheap.
 const LAG_SECONDS_MAX: f64 = 0.25;
 
 #[derive(Clone, Copy)]

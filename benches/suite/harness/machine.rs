@@ -1,4 +1,8 @@
 //! The conditions of a measurement: the machine, the revision and the steal time.
+//!
+//! A virtual machine may also return free memory to its host. Writing to a fresh page then costs about 2 µs more per
+//! KiB, which affects appends to a log. To test for this, run `dd if=/dev/zero of=/dev/shm/x bs=1M count=1500` twice,
+//! delete the file after each run, and compare the times.
 
 use std::fs;
 use std::process::Command;

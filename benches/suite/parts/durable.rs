@@ -1,4 +1,11 @@
 //! How fast is the recommended setup, compared with other products that fsync before they acknowledge a message?
+//!
+//! The live consumer reads synchronous sends instead of a fixed rate, so its row shows how much a cluster can deliver.
+//! Through the Proxies, a third of the connections reach the process that has their master.
+//!
+//! The replicas flush different files. mqcontainer calls `fdatasync` on the commit log. NATS calls `fsync` on the Raft
+//! log, and the stream's own files follow at a snapshot. Kafka calls `fsync` on the segment, and `msync` on its two
+//! indexes.
 
 use mqcontainer_env::is_on_tmpfs;
 use serde::Deserialize;

@@ -1,4 +1,8 @@
 //! What do many replicated groups on three servers cost, compared with other products?
+//!
+//! The live consumers differ. RocketMQ's commits its position with each pull, that of NATS acknowledges nothing, and
+//! Kafka's, which reads all groups, commits nothing. If the rate falls short, a RocketMQ broker's p99 omits the
+//! messages that have not arrived.
 
 use std::thread::sleep;
 use std::time::Duration;

@@ -1,4 +1,9 @@
 //! How do a broker's costs grow with the number of its topics? Each topic has one queue.
+//!
+//! Many topics add these costs. Each send looks up its topic in tables that no longer fit in the CPU cache. The first
+//! message in a queue creates its directories and a file, and each flush dirties one page per active queue. A start
+//! opens the directory of every queue. The broker also samples every topic's counters, and rewrites `topics.json` for
+//! each batch of new topics.
 
 use std::time::Instant;
 

@@ -108,7 +108,7 @@ impl AdminClient {
     ) -> Result<Applied, Error> {
         let current = DeliveryLimit::of(&config.attributes);
         let attributes = change.applied_to(current).changes_from(current);
-        // A broker that has the limit from an earlier release or from its master need not enforce it.
+        // A Java broker can have the limit from its store or from its master, but does not enforce it.
         if change.sets_limit() || !attributes.is_empty() {
             self.ensure_limits_groups(master).await?;
         }

@@ -42,8 +42,8 @@ pub(super) fn holds_messages_of_others(topic: &str) -> bool {
 }
 
 /// Marks a request, so that the broker refuses it if the message at its commit log offset does not belong to the topic
-/// that the request names. The Proxy needs this for brokers of 0.1.0, which ignore [`RecordRights`]. A marked
-/// END_TRANSACTION must instead carry the id of its half message.
+/// that the request names. That check is independent of [`RecordRights`]. A marked END_TRANSACTION must instead
+/// carry the id of its half message, so that the producers of one topic cannot end each other's transactions.
 ///
 /// This changes the header, so verify the signature first.
 pub fn require_topic_match(command: &mut Command) {

@@ -301,7 +301,7 @@ pub(crate) fn container_default(key: &str, host_env: &HostEnv) -> Option<Value> 
     }
 }
 
-/// The default of `cluster.id`. The Helm chart sets it, because older releases ignore a variable but refuse an unknown key.
+/// The default of `cluster.id`. The Helm chart sets it.
 const CLUSTER_ID_VARIABLE: &str = "MQCONTAINER_CLUSTER_ID";
 
 /// Rejects an invalid `cluster.id` from the environment, because computed defaults are not validated.

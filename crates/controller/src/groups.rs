@@ -34,8 +34,8 @@ pub(super) type Groups = BTreeMap<String, Group>;
 
 /// The replicas that share one broker name.
 ///
-/// A 0.1.0 Controller drops the optional fields of a group and its replicas when it leads. The next leader then learns
-/// them again from the heartbeats.
+/// A state that 0.1.0 saved lacks the optional fields of a group and its replicas. The leader learns them from the
+/// heartbeats.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Group {
     pub(super) name: String,
@@ -90,7 +90,7 @@ pub(super) struct Replica {
 pub(super) struct Incarnation {
     #[serde(rename = "life")]
     pub(super) id: i64,
-    /// Whether the broker records its starts in its store, which 0.1.0 does not.
+    /// Whether the broker records its starts in its store, which Java does not.
     pub(super) records_starts: bool,
     /// The last epoch in the broker's commit log when the incarnation was admitted.
     pub(super) first_log_epoch: i32,

@@ -3,6 +3,8 @@
 //! A call only adds its record to a bounded queue, so tracing never delays or fails it. One task sends the records in
 //! batches, with the Proxy's own credentials. A record describes a request that a broker has accepted, so a client
 //! cannot record anything under a topic or group on which it lacks the right.
+//!
+//! The result of a consumption carries the message id that the consumer names, which the Proxy does not verify.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -84,7 +84,7 @@ pub(crate) fn handle(
             group: header.producer_group.into(),
             ids: [header.transaction_id.unwrap_or_default().into(), header.msg_id.into()],
             is_check_response: header.from_transaction_check,
-            // A Proxy of 0.1.0 attaches no rights, so the id is then the only proof that the transaction is the caller's.
+            // All producers of a topic have the same rights, so only the id proves that the transaction is the caller's.
             requires_matching_id: RecordScope::is_bound_to_named_topic(command),
         };
         (header.commit_log_offset, Some(end_request))

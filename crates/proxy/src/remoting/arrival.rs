@@ -5,6 +5,8 @@
 //! id, so the Proxy registers it, and it keeps its queues. Go's client reports nothing. Its pulls ask for all tags,
 //! which clients filter again, and are marked, so that a broker can refuse them while the group's members disagree.
 //! Clients do not evaluate SQL92, so such a pull stays unchanged.
+//!
+//! A filter that a broker remembers cannot replace the client's report, because it could be another client's.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

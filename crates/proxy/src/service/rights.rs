@@ -1,4 +1,7 @@
 //! The rights that each gRPC request needs. A method cannot be added to `grpc/methods.rs` without a rule here.
+//!
+//! Java's Proxy requires less for ChangeInvisibleDuration, an empty SyncLiteSubscription and a lite consumer's
+//! heartbeat.
 
 use mqcontainer_auth::{Action, Resource, Right};
 use mqcontainer_protocol::properties::key;

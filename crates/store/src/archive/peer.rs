@@ -17,7 +17,7 @@ pub(super) const READ_BYTES_MAX: u64 = 4 << 20;
 /// Another replica of the same log.
 pub trait ArchivePeer: Send + Sync {
     /// Sends a request and blocks until the response to it arrives (see `View::respond_to_archive_peer`). Fails with
-    /// `Unsupported` if the peer is Java or an older release.
+    /// `Unsupported` if the peer is a Java broker.
     fn call(&self, request: &PeerRequest) -> io::Result<Bytes>;
 }
 

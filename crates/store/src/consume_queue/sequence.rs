@@ -6,6 +6,9 @@
 //!
 //! A record checksum or the master's own queue also confirms a jump. The master and its consumers continue from there,
 //! so a slave that refused would hide every new message.
+//!
+//! If damage moves a record without a checksum to exactly the next offset of another queue, there is no jump. A broker
+//! without another copy then cannot tell the two records apart, and keeps the first.
 
 use mqcontainer_protocol::ids::PhysicalOffset;
 

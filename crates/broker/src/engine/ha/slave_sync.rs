@@ -193,7 +193,7 @@ impl Core {
         if let Some(first) = kept.first() {
             tracing::warn!(broker = %self.context.label, file = file.file_name(), count = kept.len(), %first,
                 "the master lacks entries or changes that this replica has, and has not deleted them; this replica \
-                 keeps them and offers them to the master. If the master runs Java or mqcontainer 0.1.0, create them \
+                 keeps them and offers them to the master. If the master runs Java, create them \
                  there again");
         }
     }

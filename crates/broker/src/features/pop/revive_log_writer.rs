@@ -4,6 +4,9 @@
 //!
 //! A Java broker may later use this store, and expects checkpoints and acks to reach the revive topic as timer
 //! messages. A checkpoint with a long invisible time, and its acks, are therefore also written as timer messages.
+//!
+//! The three commit log writes of a popped message (the message, its checkpoint and its ack) cannot be combined. A
+//! response waits for each, and the checkpoint follows the dispatch of the message.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,5 +1,7 @@
 //! The second half of an audit, which compares every object with the catalog. It holds one page of the listing at a time,
 //! and continues over several steps, each of which uploads first.
+//!
+//! A lost manifest is not reported as damage, because nothing else records its upload. Its objects count as unknown.
 
 use std::collections::BTreeSet;
 use std::io;

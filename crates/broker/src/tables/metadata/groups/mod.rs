@@ -117,7 +117,7 @@ pub(crate) struct GroupEntry {
     pub(crate) config: Arc<SubscriptionGroupConfig>,
     /// Topics that the group may not read, with Java's permission bits.
     pub(crate) forbidden: BTreeMap<String, i32>,
-    /// The group's request modes. `None` leaves them as they are: a DLedger leader of mqcontainer 0.1.0 does not log
+    /// The group's request modes. `None` leaves them as they are: the DLedger records in a store of 0.1.0 lack
     /// them.
     pub(crate) request_modes: Option<GroupModes>,
 }
