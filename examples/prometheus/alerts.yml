@@ -61,14 +61,8 @@ groups:
           changes(process_start_time_seconds{job="mqcontainer"}[15m]) >= 3
           unless on (job, namespace, service, instance) max_over_time(mqcontainer_maintenance[15m]) == 1
 
-      # Releases before 0.1.4 export no level, so the default thresholds apply to them.
-      - record: mqcontainer:disk_level
-        expr: >-
-          mqcontainer_disk_level
-          or (mqcontainer_disk_used_ratio > bool 0.75) + (mqcontainer_disk_used_ratio > bool 0.85) + (mqcontainer_disk_used_ratio > bool 0.9)
-
       - alert: DiskNearlyFull
-        expr: max by (job, namespace, service, instance) (mqcontainer:disk_level) >= 2
+        expr: max by (job, namespace, service, instance) (mqcontainer_disk_level) >= 2
         for: 5m
         labels:
           severity: critical
@@ -80,7 +74,7 @@ groups:
             has a disk so full that brokers {{ if ge $value 3.0 }}reject{{ else }}delete unexpired{{ end }} messages; add space
 
       - alert: BrokerAboveDiskShare
-        expr: mqcontainer_store_used_bytes > mqcontainer_store_share_bytes and mqcontainer:disk_level == 1
+        expr: mqcontainer_store_used_bytes > mqcontainer_store_share_bytes and mqcontainer_disk_level == 1
         for: 5m
         labels:
           severity: warning
@@ -90,7 +84,7 @@ groups:
 
       - alert: DiskFilling
         expr: >-
-          max by (job, namespace, service, instance) (mqcontainer:disk_level) == 1
+          max by (job, namespace, service, instance) (mqcontainer_disk_level) == 1
           unless on (job, namespace, service, instance) ALERTS{alertname="BrokerAboveDiskShare"}
         for: 15m
         labels:
@@ -130,7 +124,7 @@ groups:
           count by (job, namespace, service, cluster) (
             mqcontainer:broker_unavailable
             unless on (job, namespace, service, cluster, node_id) (
-              mqcontainer:disk_level == 3 and mqcontainer_replicas_expected
+              mqcontainer_disk_level == 3 and mqcontainer_replicas_expected
               and on (job, namespace, service, instance) ALERTS{alertname="DiskNearlyFull", alertstate="firing"}
             )
             unless on (job, namespace, service, cluster, node_id) ALERTS{alertname="StoreAtMaxSize", alertstate="firing"}
@@ -337,7 +331,7 @@ groups:
             mqcontainer_replicas_in_sync < mqcontainer_replicas_expected
             unless mqcontainer_replicas_expected - mqcontainer_replicas_in_sync
               <= on (job, namespace, service, cluster, node_id) group_left () count by (job, namespace, service, cluster, node_id) (
-                mqcontainer:replica_down or on (job, namespace, service, instance, node_id, broker_id) (mqcontainer:disk_level == 3 unless on (job, namespace, service, instance) mqcontainer:standby)
+                mqcontainer:replica_down or on (job, namespace, service, instance, node_id, broker_id) (mqcontainer_disk_level == 3 unless on (job, namespace, service, instance) mqcontainer:standby)
               )
             unless on (job, namespace, service, cluster, node_id) mqcontainer:broker_unavailable
           )

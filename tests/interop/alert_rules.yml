@@ -159,10 +159,10 @@ tests:
   - name: the alerts of a shared disk name only the broker that is the cause
     interval: 1m
     input_series:
-      - { series: 'mqcontainer_disk_used_ratio{node_id="busy"}', values: 0.5x30 0.84x30 0.5x30 }
+      - { series: 'mqcontainer_disk_level{node_id="busy"}', values: 0x30 1x30 0x30 }
       - { series: 'mqcontainer_store_used_bytes{node_id="busy"}', values: 450x30 740x30 450x30 }
       - { series: 'mqcontainer_store_share_bytes{node_id="busy"}', values: 425x92 }
-      - { series: 'mqcontainer_disk_used_ratio{node_id="quiet"}', values: 0.5x30 0.84x30 0.5x30 }
+      - { series: 'mqcontainer_disk_level{node_id="quiet"}', values: 0x30 1x30 0x30 }
       - { series: 'mqcontainer_store_used_bytes{node_id="quiet"}', values: 100x92 }
       - { series: 'mqcontainer_store_share_bytes{node_id="quiet"}', values: 425x92 }
       - { series: 'mqcontainer_store_used_bytes{node_id="refusing"}', values: 90x30 100x30 90x30 }
@@ -373,7 +373,6 @@ tests:
       - { series: 'mqcontainer_disk_used_ratio{node_id="a",instance="h1"}', values: 0.88x60 }
       - { series: 'mqcontainer_broker_up{node_id="a",instance="h1"}', values: 1x39 0x9 1x9 }
       - { series: 'mqcontainer_replicas_expected{node_id="a",instance="h1"}', values: 0x60 }
-      - { series: 'mqcontainer_disk_used_ratio{node_id="a",instance="0.1.3"}', values: 0.5x49 0.88x9 }
     promql_expr_test:
       - { expr: ALERTS, eval_time: 9m, exp_samples: [] }
       - expr: &firing count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
@@ -383,9 +382,7 @@ tests:
         eval_time: 39m
         exp_samples: &nearly_full [{ labels: '{alertname="DiskNearlyFull",severity="critical",instance="h1"}', value: 1 }]
       - { expr: *firing, eval_time: 49m, exp_samples: *nearly_full }
-      - expr: *firing
-        eval_time: 59m
-        exp_samples: [{ labels: '{alertname="DiskNearlyFull",severity="critical",instance="0.1.3"}', value: 1 }]
+      - { expr: *firing, eval_time: 59m, exp_samples: [] }
 
   - name: maintenance does not excuse the stop of the only master
     interval: 1m
