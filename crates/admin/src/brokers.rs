@@ -157,7 +157,7 @@ impl RuntimeInfo {
     /// Returns the messages delivered per second. In RocketMQ's statistics, "get" means deliver and "put" means store.
     #[must_use]
     pub fn get_rate(&self) -> Option<f64> {
-        // Older brokers report the value under a misspelled key.
+        // RocketMQ 4 reports the value under a misspelled key.
         self.get("getTransferredTps").or_else(|| self.get("getTransferedTps"))
     }
 

@@ -1,7 +1,7 @@
 //! Computed defaults and consistency checks for the access control keys of brokers and the Proxy.
 //!
 //! Unless `authenticationEnabled` is set, malformed credentials or an unknown Java class cause only a warning. Java
-//! does not read these keys in that case either, and earlier mqcontainer releases ignored them.
+//! does not read these keys in that case either.
 
 use std::path::PathBuf;
 

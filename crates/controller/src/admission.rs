@@ -343,7 +343,7 @@ mod tests {
             ("the holder itself", running, None, heartbeat("b", &[1], 0), true),
             ("a restart", running, closed(), at("a"), true),
             ("a restart on the same connection", running, on(ConnectionState::Open(1)), at("a"), true),
-            ("a restart of 0.1.0", Incarnation { records_starts: false, ..running }, connected(), at("a"), true),
+            ("a Java restart", Incarnation { records_starts: false, ..running }, connected(), at("a"), true),
             ("a copy with the same address", running, connected(), at("a"), false),
             ("a move", running, closed(), at("b"), false),
             ("a move that new Controllers see", running, None, at("b"), false),

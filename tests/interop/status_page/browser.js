@@ -129,7 +129,7 @@ const checks = {
   },
 
   async configuration() {
-    // Release 0.1.0 used this address.
+    // A view that only the container has needs no prefix.
     await page.evaluate(() => (location.hash = '#config'));
     await page.selectOption('select', 'DefaultCluster_b_0');
     await page.fill('input[name=q]', 'flushDiskT');

@@ -137,8 +137,7 @@ impl RegisteredTopics {
     #[must_use]
     pub fn to_table(&self) -> TopicConfigTable {
         let mut topics = self.snapshot.to_map(None);
-        // An older mqcontainer release may have left a retry topic with an overlong name. Omit it, or older NameServers
-        // reject the whole registration.
+        // The store of an older release may have a retry topic with an overlong name, for which a NameServer keeps no route.
         topics.retain(|name, _| name.len() <= topic_name::RETRY_TOPIC_LENGTH_MAX);
         if !perm::is_writable(self.broker_perm) || !perm::is_readable(self.broker_perm) {
             topics.values_mut().for_each(|topic| topic.perm &= self.broker_perm);

@@ -96,7 +96,7 @@ impl ConsumerOffsets {
         let position = leader.log_position;
         let is_older = match position {
             Some(_) => self.is_ahead_in_log_of(leader),
-            // The leader runs an older release that does not report its log position.
+            // The table has no log position, so only its content can show its age.
             None => leader.committed.is_empty(),
         };
         if is_older {

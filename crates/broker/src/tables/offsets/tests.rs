@@ -222,7 +222,7 @@ fn a_follower_mirrors_the_offsets_of_its_leader() {
     // A delayed table from a deposed leader is ignored.
     member.sync_from_master(table_at_position(&[("gone", 5)], 49));
     assert_eq!((committed_offset(&member, "gone"), committed_offset(&member, "g")), (None, Some(6)));
-    // A leader on an older release reports no log position.
+    // The leader's table has no log position.
     member.sync_from_master(table(&[("g", 8)]));
     member.sync_from_master(table(&[]));
     assert_eq!((committed_offset(&member, "g"), member.log_position()), (Some(8), Some(PhysicalOffset(50))));

@@ -16,7 +16,7 @@ pub(super) struct MissingUpload {
 
 impl MissingUpload {
     /// Returns the offset before which the follower stops waiting for uploads, because the master has released those
-    /// files. An older master deletes files without a release, so the follower may have their only copy.
+    /// files. A Java master deletes files without a release, so the follower may have their only copy.
     pub(super) fn stop_waiting_before(&self) -> Option<PhysicalOffset> {
         (self.file >= self.older_master_end).then(|| self.master_log_start.min(self.closed_end))
     }

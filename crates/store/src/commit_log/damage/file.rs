@@ -1,7 +1,7 @@
 //! The file that holds the list of damaged ranges (`<storePathRootDir>/lostMessages`).
 //!
 //! Its first line is the list as JSON. Each further line is the position of a record that recovery has given up.
-//! Releases before 0.1.3 read and write only those lines.
+//! A file from a release before 0.1.3 has only those lines.
 
 use std::ops::Range;
 use std::path::Path;

@@ -14,8 +14,7 @@
 //!
 //! A record is a message of [`topic_name::DLEDGER_OFFSETS`] with the body `{"topic@group":{"queue":offset}}`. The value
 //! -1 means that the group's offset for that queue was removed. With an empty topic, it removes all offsets of the
-//! group; releases up to 0.1.1 ignore that entry, so each offset is listed too. Releases that do not know the record's
-//! topic store the record and ignore it.
+//! group, including those that the leader lacks.
 
 use std::collections::BTreeMap;
 
