@@ -31,6 +31,7 @@ mod interop {
         pub mod closed_cluster;
         pub mod grpc;
         pub mod mixed_cluster;
+        pub mod other_machines;
         pub mod remoting_clients;
         pub mod rolling_closure;
         pub mod users;

@@ -1,9 +1,8 @@
 //! Who may use the ports of a cluster that requires no credentials. Each machine is a network namespace of the test.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs;
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
 
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
@@ -13,7 +12,6 @@ use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
 use mqcontainer_protocol::raft::GREETING;
 use mqcontainer_protocol::topic_name::SELF_TEST;
 use mqcontainer_proxy::api::{Code, HeartbeatResponse};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::error::Elapsed;
@@ -87,13 +85,8 @@ fn listening_ports(host: &Host) -> BTreeSet<u16> {
 
 /// Runs `body` in a thread whose connections come from `machine`.
 fn on(network: &Network, machine: network::Host, body: impl AsyncFnOnce() -> TestResult<()> + Send) {
-    let pid = network.network_host(machine).namespace_pid.unwrap_or(std::process::id());
-    let namespace = File::open(format!("/proc/{pid}/ns/net")).unwrap();
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
-            tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(body()).unwrap();
-        });
+    network.run_on(machine, || {
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(body()).unwrap();
     });
 }
 

@@ -10,13 +10,16 @@
 //! The kernel's netem is not used, because some machines lack it and its randomness cannot be seeded. Use this module
 //! only inside `namespaces::run_isolated`.
 
+use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::net::Ipv4Addr;
+use std::os::fd::AsFd;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tun_tap::{Iface, Mode};
@@ -103,6 +106,18 @@ impl Network {
     pub fn network_host(&self, host: Host) -> NetworkHost {
         let namespace_pid = host.0.checked_sub(1).map(|holder| self.namespace_holders[holder].id());
         NetworkHost { ip: host.ip(), namespace_pid }
+    }
+
+    /// Runs `body` in a thread whose sockets and child processes are on `host`.
+    pub fn run_on(&self, host: Host, body: impl FnOnce() + Send) {
+        let pid = self.network_host(host).namespace_pid.unwrap_or(std::process::id());
+        let namespace = File::open(format!("/proc/{pid}/ns/net")).unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+                body();
+            });
+        });
     }
 
     /// Sets the condition of the link from `from` to `to`. The opposite direction is unchanged.

@@ -46,7 +46,9 @@ func (r *received) count() (distinct, total int) {
 }
 
 func main() {
-	rlog.SetLogLevel("error")
+	if os.Getenv("ROCKETMQ_GO_LOG_LEVEL") == "" {
+		rlog.SetLogLevel("error")
+	}
 	if os.Args[1] == "keys" {
 		os.Exit(withKeys(os.Args[2:]))
 	}
