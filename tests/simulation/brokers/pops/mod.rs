@@ -176,6 +176,29 @@ fn a_cold_page_cache_does_not_change_where_a_new_group_begins() {
     }
 }
 
+#[test]
+fn a_retry_overtakes_a_backlog_only_in_its_share_of_pops() {
+    let pop_one = |broker: &mut Broker| {
+        let queue = [("consumerGroup", "g"), ("topic", "T"), ("queueId", "-1")];
+        let fields = [&queue[..], &[("maxMsgNums", "1"), ("invisibleTime", "1000")]].concat();
+        let body = broker.call(request::POP_MESSAGE, &fields).body.to_bytes();
+        let record = records(&body, BodyCrc::Check).next().unwrap().unwrap();
+        String::from_utf8_lossy(record.body).into_owned()
+    };
+    let pops_before_retry = |config_lines: &str, backlog: usize| {
+        let mut broker = Broker::new(1, config_lines);
+        (0..=backlog).for_each(|number| assert_eq!(broker.send(&number.to_string(), &[]).code, 0));
+        assert_eq!(pop_one(&mut broker), "0");
+        broker.crash(Crash::Process, 0);
+        broker.advance(5_000);
+        (0..=backlog).position(|_| pop_one(&mut broker) == "0").expect("the message is delivered again")
+    };
+    // The request id of the first pop decides which pops read retries first. At most seven lie between two of them.
+    let waits = Vec::from_iter((10..18).map(|backlog| pops_before_retry("", backlog)));
+    assert!(waits.iter().all(|pops| *pops <= 7) && waits.iter().any(|pops| *pops >= 4), "{waits:?}");
+    assert_eq!(pops_before_retry("popFromRetryProbability = 0", 10), 10);
+}
+
 /// Restarts the broker after a power failure that loses only the last record of the log.
 fn lose_last_record(broker: &mut Broker) {
     let (file, base, range) = broker.disk.records(Path::new("/b/commitlog")).pop().unwrap();
