@@ -146,7 +146,7 @@ struct Setup<'a> {
     is_grpc: bool,
     arguments: Vec<(&'static str, &'a str)>,
     producers: [Mutex<Progress>; PRODUCERS_PER_SETUP],
-    /// The messages that the consumer has reported so far.
+    /// The messages that a simple consumer has reported so far.
     received: Mutex<BTreeSet<String>>,
 }
 
@@ -178,7 +178,7 @@ impl<'a> Setup<'a> {
         }
     }
 
-    /// A simple consumer gets a message again within seconds if the network has lost its delivery.
+    /// The invisible time is short, so that a message becomes a retry soon if its delivery was lost.
     fn keep_receiving(&self, consumer: &Client<'_>, is_done: &AtomicBool) {
         while !is_done.load(Ordering::Relaxed) {
             let Ok(result) = consumer.try_run("receive", &[("invisible", "10")]) else {
@@ -193,16 +193,24 @@ impl<'a> Setup<'a> {
         }
     }
 
-    /// Waits until the consumer has every message that has been acknowledged so far.
+    /// Waits until the consumer has every acknowledged message. The deadline applies to each step of progress, because
+    /// a retry waits for the backlog of its topic, and a loaded machine can leave minutes of that.
     fn await_delivery(&self, push_consumer: Option<&Client<'_>>) {
         let acknowledged = self.producers.iter().flat_map(|progress| progress.lock().unwrap().acknowledged.clone());
-        for body in Vec::from_iter(acknowledged) {
-            let is_received = || self.received.lock().unwrap().contains(&body);
-            while let Some(consumer) = push_consumer.filter(|_| !is_received()) {
+        let mut missing = BTreeSet::from_iter(acknowledged);
+        while !missing.is_empty() {
+            if let Some(consumer) = push_consumer {
                 let message = consumer.await_callbacks(1).remove(0);
-                self.received.lock().unwrap().insert(message["body"].to_owned());
+                missing.remove(&message["body"]);
+                continue;
             }
-            eventually(&format!("the message {body} of {}", self.name), || is_received().then_some(()));
+            let count = missing.len();
+            let description = format!("any of the {count} missing messages of {}: {missing:?}", self.name);
+            eventually(&description, || {
+                let received = self.received.lock().unwrap();
+                missing.retain(|body| !received.contains(body));
+                (missing.len() < count).then_some(())
+            });
         }
     }
 
@@ -301,17 +309,21 @@ fn settle(cluster: &Cluster) {
 
 /// Runs `scenes` while the clients of all setups work, and then requires that they have lost nothing.
 fn with_clients(cluster: &Cluster, setups: &[Setup<'_>], scenes: impl FnOnce()) {
-    let is_done = &AtomicBool::new(false);
+    let (is_sending_done, is_done) = (&AtomicBool::new(false), &AtomicBool::new(false));
     thread::scope(|scope| {
-        let _stop_clients = SetOnDrop(is_done);
-        let mut push_consumers = Vec::new();
+        let _stop_consumers = SetOnDrop(is_done);
+        let stop_producers = SetOnDrop(is_sending_done);
+        let (mut senders, mut push_consumers) = (Vec::new(), Vec::new());
         for setup in setups {
             cluster.shell().ok(&format!("topic create {} --queues 1", setup.name));
             for index in 0..PRODUCERS_PER_SETUP {
                 let producer = setup.start_client("producer");
                 // Connecting one after the other spreads the producers over the Proxies.
                 eventually("a first send", || producer.try_run("send", &[("body", "first")]).ok());
-                scope.spawn(move || setup.keep_sending(index, &producer, is_done));
+                senders.push(scope.spawn(move || {
+                    setup.keep_sending(index, &producer, is_sending_done);
+                    producer
+                }));
             }
             push_consumers.push(if setup.is_grpc {
                 let consumer = setup.start_client("simple");
@@ -323,6 +335,10 @@ fn with_clients(cluster: &Cluster, setups: &[Setup<'_>], scenes: impl FnOnce()) 
         }
         await_producers(setups);
         scenes();
+        // A simple consumer acknowledges one message at a time. If a call takes over 100 ms, it never catches up with
+        // running producers.
+        drop(stop_producers);
+        let _producers = Vec::from_iter(senders.into_iter().map(|sender| sender.join().unwrap()));
         setups.iter().zip(&push_consumers).for_each(|(setup, consumer)| setup.await_delivery(consumer.as_ref()));
     });
 }
