@@ -11,6 +11,7 @@ pub mod clock;
 pub mod cluster;
 pub mod consumer;
 pub mod faulty_disk;
+pub mod file_modes;
 pub mod grpc;
 pub mod host_disk;
 pub mod last_release;

@@ -2,25 +2,10 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use crate::support::file_modes::{modes, open_to_others};
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port};
-
-/// Returns everything below `dir`, with its permission bits.
-fn modes(dir: &Path) -> Vec<(PathBuf, u32)> {
-    let mut found = Vec::new();
-    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
-        if path.is_dir() {
-            found.extend(modes(&path));
-        }
-        found.push((path.clone(), path.metadata().unwrap().permissions().mode() & 0o777));
-    }
-    found
-}
-
-fn open_to_others(dir: &Path) -> Vec<PathBuf> {
-    modes(dir).into_iter().filter(|(_, mode)| mode & 0o007 != 0).map(|(path, _)| path).collect()
-}
 
 #[apply(simulated_test!)]
 async fn new_and_existing_data_is_closed_to_others_but_not_to_the_group() -> TestResult<()> {

@@ -14,6 +14,7 @@ use mqcontainer_protocol::ids::QueueOffset;
 
 use crate::container::fleet::{commit_offset, query_offset};
 use crate::container::slaves::until_metadata_synced;
+use crate::support::file_modes::open_to_others;
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, configuration, free_port, java_conf, slave_table, until,
 };
@@ -218,6 +219,7 @@ async fn a_slave_of_an_empty_master_keeps_its_data_until_an_operator_requests_a_
     assert!(!pair.store.join("give-way").exists());
     let quarantined: Vec<_> = fs::read_dir(pair.store.join("set-aside"))?.collect::<Result<_, _>>()?;
     assert!(quarantined.len() == 1 && quarantined[0].path().join("commitlog").is_dir(), "{quarantined:?}");
+    assert_eq!(open_to_others(&pair.store.join("set-aside")), [] as [&Path; 0]);
     pair.send_and_replicate(20..25).await?;
     pair.running.stop().await;
     Ok(())

@@ -4,6 +4,7 @@ use mqcontainer_protocol::codes::response;
 
 use super::*;
 use crate::support::consumer::Consumer;
+use crate::support::file_modes::open_to_others;
 
 with_both_backends!(archived_messages_are_read_as_they_were_in_the_log);
 async fn archived_messages_are_read_as_they_were_in_the_log(minio: Option<&Minio>) -> TestResult<()> {
@@ -159,5 +160,17 @@ async fn an_archive_directory_moves_into_a_bucket_that_is_configured_later() -> 
     let broker = broker.restart(&table(Some(&minio))).await?;
     assert_eq!(broker.numbers("t").await, range(0..30));
     broker.running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn other_users_cannot_read_an_archive_directory() -> TestResult<()> {
+    let broker = Broker::start("").await?;
+    broker.shell.ok("topic create t --queues 1 --retention 30d");
+    broker.send("t", 0..10).await;
+    broker.expire_log().await;
+    assert!(!data(&*broker.objects(None)).is_empty());
+    let dir = broker.running.stop().await;
+    assert_eq!(open_to_others(&dir.path().join("a")), [] as [PathBuf; 0]);
     Ok(())
 }
