@@ -10,7 +10,7 @@ use mqcontainer_protocol::topic_name;
 use mqcontainer_protocol::typed_text::is_keyword;
 use serde::Serialize;
 
-use super::topic_kind::{MESSAGE_TYPE, is_internal};
+use super::topic_kind::{MESSAGE_TYPE, is_internal, is_namesake};
 use super::{Broker, RuntimeInfo};
 
 /// The value of `retention` or `max_size`, in a command or a file, that removes the limit.
@@ -115,7 +115,7 @@ impl RetentionRules {
     /// Narrows a broker's rules to one topic, because the default retention covers only ordinary topics, and
     /// `reserve.time` only those and dead letter topics.
     pub fn for_topic(self, topic: &str, broker: &Broker) -> RetentionRules {
-        let is_ordinary = !is_internal(topic, broker) && !topic_name::is_lmq(topic);
+        let is_ordinary = is_namesake(topic, broker) || !(is_internal(topic, broker) || topic_name::is_lmq(topic));
         RetentionRules {
             default_millis: self.default_millis.filter(|_| is_ordinary),
             can_be_archived: is_ordinary || topic_name::is_dlq(topic),
@@ -250,8 +250,8 @@ mod tests {
     fn the_default_retention_covers_only_ordinary_topics() {
         let broker = Broker { name: "a".into(), ..Broker::from_address("host:1") };
         let is_archived = |topic| ARCHIVING.for_topic(topic, &broker).retention(&BTreeMap::new()).is_archived;
-        assert!(is_archived("orders"));
-        assert_eq!(["%DLQ%g", "%RETRY%g", "%LMQ%q", "rmq_sys_x", "a"].map(is_archived), [false; 5]);
+        assert!(is_archived("orders") && is_archived("a"));
+        assert_eq!(["%DLQ%g", "%RETRY%g", "%LMQ%q", "rmq_sys_x"].map(is_archived), [false; 4]);
     }
 
     #[test]

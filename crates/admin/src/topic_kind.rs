@@ -45,6 +45,10 @@ pub(super) const RESERVED_NAME: &str =
 
 /// Returns whether the broker has a topic of this name for its own use.
 pub(super) fn is_built_in(topic: &str, broker: &Broker) -> bool {
-    topic_name::is_system(topic)
-        || [&broker.name, &broker.cluster, &topic_name::reply_topic(&broker.cluster)].iter().any(|name| *name == topic)
+    topic_name::is_system(topic) || is_namesake(topic, broker) || topic_name::reply_topic(&broker.cluster) == topic
+}
+
+/// Returns whether this is the built-in topic that is named after the broker or its cluster. Its messages come from clients.
+pub(super) fn is_namesake(topic: &str, broker: &Broker) -> bool {
+    !topic_name::is_system(topic) && (broker.name == topic || broker.cluster == topic)
 }

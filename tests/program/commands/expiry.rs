@@ -7,9 +7,9 @@ use mqcontainer_env::{Clock, SystemClock};
 
 use super::diagnosis::SKIP_MACHINE_CHECKS;
 use super::{FAILED, UNHEALTHY, one_master};
-use crate::support::archive::{EXPIRING_LOG, fill_file};
+use crate::support::archive::{EXPIRING_LOG, fill_file, until_log_starts_at};
 use crate::support::shell::{Exited, Shell};
-use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port};
+use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, until};
 
 const DAY_MILLIS: i64 = 86_400_000;
 
@@ -58,6 +58,35 @@ async fn status_warns_with_exit_code_0_while_a_clock_ahead_holds_back_an_expiry(
     let (_running, shell) = start(running.stop().await, 0).await?;
     assert!(!shell.ok("status").contains("expiry"));
     assert_eq!(shell.json_lines("read t").len(), 3);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_topics_named_after_the_broker_and_its_cluster_keep_messages_like_others() -> TestResult<()> {
+    let (running, shell, broker) = one_master(&format!("{EXPIRING_LOG}[archive]\nretention = \"30d\"\n")).await?;
+    let topics = ["a", "DefaultCluster"];
+    shell.ok("group create g");
+    for topic in topics {
+        shell.ok(&format!("send {topic} x --count 3"));
+        shell.await_messages(topic, 3);
+        shell.ok(&format!("group reset g --topic {topic} --to first --yes"));
+    }
+    until("the lag counts as an application's", || async {
+        let (_, metrics) = running.http_get("/metrics").await.unwrap();
+        let lags = metrics.lines().filter(|line| line.starts_with("rocketmq_consumer_lag_messages{"));
+        lags.filter(|line| line.contains("is_system=\"false\"") && line.ends_with(" 3")).count() == topics.len()
+    })
+    .await;
+
+    fill_file(&TestClient::new(), &broker).await;
+    until_log_starts_at(&running.file("a"), 1).await;
+    for topic in topics {
+        let retention = &shell.json(&format!("topic show {topic}"))["brokers"][0]["retention"];
+        assert_eq!(retention["millis"], 30 * DAY_MILLIS, "{topic}");
+        assert_eq!(shell.json_lines(&format!("read {topic}")).len(), 3, "{topic}");
+        shell.ok(&format!("topic purge {topic} --yes"));
+        shell.await_messages(topic, 0);
+    }
     Ok(())
 }
 

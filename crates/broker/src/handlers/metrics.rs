@@ -187,7 +187,7 @@ pub(crate) fn topic_group_count(consumer_state: &ConsumerState) -> usize {
 }
 
 fn is_system_pair(metadata: &Metadata, topic: &str, group: &str) -> bool {
-    metadata.is_system_topic(topic) || is_system_group(group)
+    metadata.is_internal_topic(topic) || is_system_group(group)
 }
 
 /// Creates a topic's series at 0, so that Prometheus sees its first messages as an increase of the counters. If there

@@ -94,7 +94,7 @@ pub(crate) fn update_archive(
 }
 
 fn check_may_have_floor(metadata: &Metadata, topic: &str) -> Result<(), Error> {
-    let kind = if metadata.is_system_topic(topic) {
+    let kind = if metadata.is_internal_topic(topic) {
         "a system topic"
     } else if topic.starts_with(topic_name::LMQ_PREFIX) {
         "a light message queue"

@@ -15,7 +15,7 @@ use crate::tables::metadata::topic_index::RetentionTable;
 #[derive(Clone)]
 pub(crate) struct RetentionRules {
     attributes: RetentionTable,
-    system_topics: Vec<Arc<str>>,
+    internal_topics: Vec<Arc<str>>,
     settings: RetentionSettings,
 }
 
@@ -23,7 +23,7 @@ impl RetentionRules {
     pub(crate) fn new(metadata: &Metadata, config: &Broker) -> RetentionRules {
         RetentionRules {
             attributes: metadata.topics.with_retention().clone(),
-            system_topics: metadata.topics.system_topic_names().to_vec(),
+            internal_topics: metadata.topics.internal_topic_names().to_vec(),
             settings: config.retention_settings(),
         }
     }
@@ -37,7 +37,7 @@ impl RetentionRules {
         !(topic_name::is_system(topic)
             || topic_name::is_lmq(topic)
             || topic_name::is_retry(topic)
-            || self.system_topics.iter().any(|system| **system == *topic))
+            || self.internal_topics.iter().any(|internal| **internal == *topic))
     }
 
     fn limits(&self, topic: &str) -> TopicRetention {
@@ -102,7 +102,7 @@ mod tests {
         let attributes = attributes.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
         let rules = RetentionRules {
             attributes: RetentionAttributes::of(&attributes).map(|own| (Arc::from("t"), own)).into_iter().collect(),
-            system_topics: Vec::new(),
+            internal_topics: Vec::new(),
             settings: RetentionSettings {
                 log_millis: 3 * HOUR,
                 default_millis: default.map(|it| it * HOUR),

@@ -14,7 +14,7 @@ use crate::tables::metadata::Metadata;
 
 /// Returns the settings that apply to one topic.
 pub(super) fn topic_settings(metadata: &Metadata, context: &BrokerContext, topic: &str) -> RetentionSettings {
-    let is_internal = metadata.is_system_topic(topic)
+    let is_internal = metadata.is_internal_topic(topic)
         || topic_name::is_retry(topic)
         || topic_name::is_dlq(topic)
         || topic_name::is_lmq(topic);

@@ -207,4 +207,11 @@ impl Metadata {
     pub(crate) fn is_system_topic(&self, topic: &str) -> bool {
         topic_name::is_system(topic) || self.topics.system_topic_names().iter().any(|system| **system == *topic)
     }
+
+    /// Like `is_system_topic`, but without the topics that are named after the broker and its cluster. An application can
+    /// use those without noticing, so their messages must be kept and monitored like those of any other topic.
+    #[must_use]
+    pub(crate) fn is_internal_topic(&self, topic: &str) -> bool {
+        topic_name::is_system(topic) || self.topics.internal_topic_names().iter().any(|internal| **internal == *topic)
+    }
 }

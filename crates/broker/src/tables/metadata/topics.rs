@@ -38,6 +38,7 @@ const DEAD_LETTER_QUEUES: i32 = 1;
 pub(crate) struct Topics {
     table: TopicIndex,
     system_topic_names: Vec<Arc<str>>,
+    internal_topic_names: Vec<Arc<str>>,
     versioning: VersionState<Arc<TopicConfig>>,
     /// Whether the table is unchanged since the last call of `take_needs_registration`.
     is_registered: bool,
@@ -119,6 +120,9 @@ impl Topics {
         for topic in system_topics(config) {
             let name: Arc<str> = topic.topic_name.as_str().into();
             topics.system_topic_names.push(Arc::clone(&name));
+            if topic.topic_name != config.identity.name && topic.topic_name != config.identity.cluster {
+                topics.internal_topic_names.push(Arc::clone(&name));
+            }
             // If topics are created automatically, their template TBW102 is rebuilt from the configuration. Every other
             // topic stays as it was stored.
             let follows_config = &*name == topic_name::AUTO_CREATE;
@@ -227,6 +231,12 @@ impl Topics {
     #[must_use]
     pub(crate) fn system_topic_names(&self) -> &[Arc<str>] {
         &self.system_topic_names
+    }
+
+    /// Returns those of the system topics that are not named after the broker or its cluster.
+    #[must_use]
+    pub(crate) fn internal_topic_names(&self) -> &[Arc<str>] {
+        &self.internal_topic_names
     }
 
     /// The table's version.
