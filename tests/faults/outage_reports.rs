@@ -36,13 +36,21 @@ fn follow_advice(text: &str) -> Vec<(String, Exited)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_broker_is_counted_and_the_printed_commands_bring_it_back() {
-    let cluster = Cluster::builder(Mode::Dledger).brokers(&["a", "gone"]).start();
+    for mode in [Mode::Dledger, Mode::Controller, Mode::MasterSlave] {
+        remove_and_bring_back(mode).await;
+    }
+}
+
+async fn remove_and_bring_back(mode: Mode) {
+    let cluster = Cluster::builder(mode).brokers(&["a", "gone"]).start();
     let shell = cluster.shell();
     let master = shell.json("broker show gone")["brokers"][0]["address"].as_str().unwrap().to_owned();
     shell.ok(&format!("broker remove gone {master} --yes"));
-    let has_new_master = |row: &Value| row["role"] == "master" && row["address"] != *master;
-    let rows = page_when(cluster.host("b"), "brokers?broker=gone", |rows| {
-        rows["items"].as_array().is_some_and(|rows| rows.len() == 3 && rows.iter().any(has_new_master))
+    let rows = page_when(cluster.host("b"), "brokers?broker=gone", |page| {
+        let rows = page["items"].as_array().map_or(&[][..], Vec::as_slice);
+        let masters = Vec::from_iter(rows.iter().filter(|row| row["role"] == "master"));
+        let successors = usize::from(mode != Mode::MasterSlave);
+        rows.len() == 3 && masters.len() == successors && masters.iter().all(|row| row["address"] != *master)
     });
     let rows = rows.await;
     let removed = rows["items"].as_array().unwrap().iter().find(|row| row["address"] == *master).unwrap();
@@ -67,8 +75,8 @@ async fn a_removed_broker_is_counted_and_the_printed_commands_bring_it_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_printed_command_works_while_the_first_name_server_is_down() {
-    for builder in [Cluster::builder(Mode::Dledger), Cluster::builder(Mode::Controller)] {
-        let mut cluster = builder.brokers(&["a", "b"]).start();
+    for mode in [Mode::Dledger, Mode::Controller, Mode::MasterSlave] {
+        let mut cluster = Cluster::builder(mode).brokers(&["a", "b"]).start();
         let shell = cluster.shell();
         shell.ok(&format!("broker remove b {} --yes", cluster.host("c").broker("b")));
         cluster.host_mut("a").kill();
@@ -90,7 +98,13 @@ async fn every_printed_command_works_while_the_first_name_server_is_down() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_only_survivor_says_that_the_others_are_down() {
-    let mut cluster = Cluster::builder(Mode::Dledger).start();
+    for mode in [Mode::Dledger, Mode::Controller] {
+        lose_two_hosts(mode).await;
+    }
+}
+
+async fn lose_two_hosts(mode: Mode) {
+    let mut cluster = Cluster::builder(mode).start();
     cluster.host_mut("a").kill();
     cluster.host_mut("c").kill();
     let survivor = cluster.host("b");

@@ -39,7 +39,8 @@ async fn sums_and_searches_are_incomplete_while_the_file_lists_a_removed_broker(
         let value: Value = serde_json::from_str(&json).unwrap();
         assert_eq!(value.get(0).unwrap_or(&value)["is_incomplete"], true, "{line}: {value}");
     }
-    for line in ["read orders", "read orders --key k", "read orders --broker b", "top clients", "broker list"] {
+    let searches = ["read orders", "read orders --key k", "read orders --broker b", "trace orders --key k"];
+    for line in searches.into_iter().chain(["dlq show billing", "top clients", "broker list"]) {
         shell.run(line).expect(INCOMPLETE, "b is missing");
     }
     shell.run("definitions export").expect(2, "nothing was exported: b is missing");

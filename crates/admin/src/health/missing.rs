@@ -159,6 +159,13 @@ impl Health {
 
     /// Reports a broker name that a Controller knows, but the NameServers do not.
     pub(super) fn add_unregistered_name(&mut self, name: &str, controlled: &ReplicasInfo) {
+        // A name that the cluster file lists must be started, not forgotten.
+        if controlled.master_broker_id.is_none() && self.unseen_brokers.iter().any(|broker| broker.name == name) {
+            self.missing_replicas += rules::all_replicas(controlled).count();
+            let description = format!("{name} has no master, and none of its replicas is registered");
+            self.add_findings_of_name(name, vec![Finding::outage(Subject::BrokerName(name.to_owned()), description)]);
+            return;
+        }
         // The Controllers may also serve brokers that register with other NameServers.
         let finding = if controlled.master_broker_id.is_some() {
             Finding::warning(
