@@ -97,6 +97,21 @@ async fn every_printed_command_works_while_the_first_name_server_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_page_resumes_a_paused_group_while_the_first_name_server_is_down() {
+    let mut cluster = Cluster::builder(Mode::Dledger).start();
+    let shell = cluster.shell();
+    for line in ["group create g", "group pause g"] {
+        shell.ok(line);
+    }
+    cluster.host_mut("a").kill();
+    let group = page_when(cluster.host("b"), "group?name=g", |group| group["summary"]["paused"] == true).await;
+    let command = group["resume_command"].as_str().unwrap();
+    // It is repeated because an election may be in progress.
+    until("the command succeeds", async || follow_advice(command)[0].1.code == 0).await;
+    shell.json_when("group show g", |group| group["is_paused"] == false);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_only_survivor_says_that_the_others_are_down() {
     for mode in [Mode::Dledger, Mode::Controller] {
         lose_two_hosts(mode).await;

@@ -230,7 +230,7 @@ async fn a_hung_broker_is_reported_and_does_not_block_the_list_endpoints() -> Te
     };
     let (_sent, observed) = tokio::join!(peer.send(&a, "on-a", "blocks in the write"), observe);
     let (brokers, topics, clients) = observed?;
-    assert!(brokers["items"][0]["problem"].to_string().contains("its disk is probably hung"), "{brokers}");
+    assert!(brokers["items"][0]["problem"].to_string().contains("probably hung. Check the disk"), "{brokers}");
     assert!(brokers["items"][0]["metrics"].is_null() && brokers["items"][1]["health"] == "ok", "{brokers}");
     assert_eq!((&topics["complete"], &topics["items"][0]["name"]), (&json!(false), &json!("on-b")));
     assert_eq!(clients["complete"], false);

@@ -90,7 +90,7 @@ const checks = {
   },
 
   async failedBroker(name) {
-    await see('.health.error li', new RegExp(`${name}failed: .*injected by the test`));
+    await see('.health.error li', new RegExp(`${name}failed: .*injected by the test.*remove the cause`));
     await follow('.health li a', name);
     await see('table.brokers tr.error:first-child', 'failed');
     assert.match(await page.title(), /^\(\d\) /);

@@ -27,6 +27,10 @@ use crate::container::supervisor::status::{BrokerStatus, State};
 /// Number of 10-second intervals in a broker's rate history.
 const HISTORY_LEN: usize = 30;
 
+const CHECK_ARCHIVE: &str = "See docs/operations/archive-recovery.md.";
+const REMOVE_CAUSE: &str = "Read this container's log, and remove the cause.";
+const START_REPLICAS: &str = "Start any replica that is down. Otherwise see docs/operations/troubleshooting.md.";
+
 #[derive(Serialize)]
 pub(super) struct BrokerRow {
     display_name: String,
@@ -179,29 +183,32 @@ pub(super) fn state_problem(broker: &BrokerStatus, now: Duration) -> Option<Find
     let is_master_unreachable =
         broker.replication_progress().is_some_and(|progress| progress.upstream == UpstreamStatus::Unreachable);
     let raft_status = broker.standing;
-    let kind = match &broker.state {
-        State::Failed { .. } => FindingKind::Problem,
-        state if state.is_stalled(now) || state.has_diverged() => FindingKind::Problem,
-        State::Serving(_) if raft_status.is_some_and(|status| status.leader.is_none()) => FindingKind::Problem,
-        _ if is_master_unreachable || !broker.is_ready(now) => FindingKind::Warning,
+    let finding = |kind| Finding::new(kind, Subject::LocalBroker(broker.display_name()), broker.describe_state(now));
+    let next_step = match &broker.state {
+        State::Failed { .. } => REMOVE_CAUSE,
+        state if state.is_stalled(now) => "Check the disk, and read the kernel's log.",
+        state if state.has_diverged() => "See docs/operations/diverged-replicas.md.",
+        State::Serving(_) if raft_status.is_some_and(|status| status.leader.is_none()) => START_REPLICAS,
+        _ if is_master_unreachable || !broker.is_ready(now) => return Some(finding(FindingKind::Warning)),
         _ => return None,
     };
-    Some(Finding::new(kind, Subject::LocalBroker(broker.display_name()), broker.describe_state(now)))
+    Some(finding(FindingKind::Problem).with_next_step(next_step))
 }
 
 /// Returns the problems that a broker's metrics show, causes before their effects.
 fn metrics_problems(snapshot: &Snapshot, subject: &Subject) -> Vec<Finding> {
-    let problem = |description: String| Finding::problem(subject.clone(), description);
+    let problem = |text: String, next_step: &str| Finding::problem(subject.clone(), text).with_next_step(next_step);
     // Only a slave reports whether it is connected to a master.
     let is_master = snapshot.is_connected_to_master.is_none();
     let send_refusal = snapshot.send_refusal.as_deref().filter(|_| is_master);
     let (in_sync, expected) = (snapshot.replicas_in_sync, snapshot.replicas_expected);
     let problems = [
-        snapshot.failure.as_ref().map(|failure| problem(format!("the store has failed: {failure}"))),
+        snapshot.failure.as_ref().map(|failure| problem(format!("the store has failed: {failure}"), REMOVE_CAUSE)),
         describe_capacity(Some(snapshot.disk), send_refusal, &"the broker", subject.clone()),
         snapshot.space_holder.as_ref().map(|holder| describe_space_holder(holder, &"the broker", subject.clone())),
-        (!is_master && !snapshot.fulfills_role).then(|| problem("follows no master or leader".to_owned())),
-        snapshot.archive.as_ref().and_then(archive_problem).map(problem),
+        (!is_master && !snapshot.fulfills_role)
+            .then(|| problem("follows no master or leader".to_owned(), START_REPLICAS)),
+        snapshot.archive.as_ref().and_then(archive_problem).map(|text| problem(text, CHECK_ARCHIVE)),
         (is_master && in_sync < expected)
             .then(|| Finding::warning(subject.clone(), format!("{in_sync} of {expected} replicas are in sync"))),
     ];

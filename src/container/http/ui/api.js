@@ -237,6 +237,7 @@
  * @typedef {object} GroupDetails
  * @property {ConsumerGroup} summary
  * @property {string[]} limit_exceptions
+ * @property {string} resume_command
  * @property {number} max_retries
  * @property {number} retry_messages
  * @property {?number} last_dead_letter_at

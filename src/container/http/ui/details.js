@@ -267,11 +267,9 @@ function groupTiles({ summary: group, max_retries, retry_messages, last_dead_let
 }
 
 /** @param {GroupDetails} details */
-function limitNotices({ summary: { name, paused }, limit_exceptions: exceptions }) {
-  const operand = /^\w[\w%-]*$/.test(name) ? name : 'GROUP';
+function limitNotices({ summary: { paused }, limit_exceptions: exceptions, resume_command: resume }) {
   const sentences = [
-    paused &&
-      `The group is paused until you run "mqcontainer group resume ${operand}". Retention continues to delete its messages.`,
+    paused && `The group is paused until you run ${resume}. Retention continues to delete its messages.`,
     exceptions.length > 0 && `Its limit is not enforced on ${exceptions.join(', ')}.`,
   ].filter(Boolean);
   return sentences.length > 0 ? [notice(sentences.join(' '))] : [];

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use mqcontainer_admin::{Group, Inventory, PendingWork, QueueLag};
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::topic_name;
 use serde::Serialize;
 
@@ -51,6 +52,7 @@ impl Row for QueueRow {
 struct GroupDetails<'a> {
     summary: GroupRow,
     limit_exceptions: &'a [String],
+    resume_command: String,
     max_retries: i32,
     retry_messages: i64,
     last_dead_letter_at: Option<i64>,
@@ -122,6 +124,7 @@ pub(super) fn describe(request: &InventoryRequest<'_>) -> Result<String, ApiErro
     encode(&GroupDetails {
         summary: row(group, inventory),
         limit_exceptions: &group.limit_exceptions,
+        resume_command: Advice::resume_group(&group.name).to_string(),
         max_retries: group.max_retries,
         retry_messages: Progress::of(retries).lag_messages,
         last_dead_letter_at: inventory.dead_letters.get(&group.name).and_then(|queue| queue.last_stored_at),

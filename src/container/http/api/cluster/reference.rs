@@ -196,6 +196,7 @@ const GROUPS: &[(&str, &str)] = &[
 const GROUP: &[(&str, &str)] = &[
     ("summary", "The group's item of `/api/v1/cluster/groups`."),
     ("limit_exceptions", "The names of the brokers that do not enforce `paused` and `max_rate` as given."),
+    ("resume_command", "The command that ends a pause, in double quotes."),
     ("max_retries", "The number of retries before a message becomes a dead letter."),
     ("retry_messages", "The part of the lag that is in retry topics."),
     ("last_dead_letter_at", "The store time of the newest dead letter."),
