@@ -222,5 +222,7 @@ async fn show_lists_each_filter_if_the_members_disagree() -> TestResult<()> {
     let differing = show_with(3);
     assert!(differing.contains("t (paid), only one, two\n"), "{differing}");
     assert!(differing.contains("t (shipped), only three\n"), "{differing}");
+    let filters = json!({ "t": { "paid": ["one", "two"], "shipped": ["three"] } });
+    assert_eq!(shell.json("group show g")["differing_filters"], filters);
     Ok(())
 }

@@ -12,6 +12,7 @@ use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::delivery_limit::RATE_MAX;
 use mqcontainer_protocol::topic_name;
 use mqcontainer_protocol::typed_text::is_keyword;
+use serde::Serialize;
 
 use super::output::Table;
 use super::position::{PositionOption, parse_position};
@@ -156,8 +157,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             if group.is_limited_by_rights {
                 out.note("note: this view is limited to the topics on which you have Sub or Get");
             }
-            let filters = if out.is_json() { BTreeMap::new() } else { differing_filters(admin, &group).await };
-            out.show(&group, |out| print_group(&group, &filters, out))
+            let shown = GroupWithFilters { differing_filters: differing_filters(admin, &group).await, group };
+            out.show(&shown, |out| print_group(&shown.group, &shown.differing_filters, out))
         }
         Action::Create { group, max_retries, ordered, scope } => {
             let settings = GroupSettings { max_retries, is_ordered: ordered.then_some(true) };
@@ -374,6 +375,15 @@ pub(super) fn list_table(groups: &[Group]) -> Table {
 
 /// For each filter, the client ids of the consumers that have it.
 type ConsumersByFilter = BTreeMap<String, BTreeSet<String>>;
+
+#[derive(Serialize)]
+struct GroupWithFilters {
+    /// By topic. The group's `subscriptions` have only one filter for each.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    differing_filters: BTreeMap<String, ConsumersByFilter>,
+    #[serde(flatten)]
+    group: Group,
+}
 
 /// Returns the filters of each topic on which the consumers that respond disagree.
 async fn differing_filters(admin: &AdminClient, group: &Group) -> BTreeMap<String, ConsumersByFilter> {
