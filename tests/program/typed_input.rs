@@ -39,6 +39,18 @@ fn a_file_may_have_natural_spellings_and_no_break_spaces() {
     run_with_file("d.toml", "[[topic]]\nname\u{a0}= 't'\nretention = '2 weeks'", "definitions check d.toml").ok();
 }
 
+#[test]
+fn pasted_json_works_or_has_its_quotes_named_wherever_it_is_used() {
+    let with_user = |json: &str| {
+        let keys = "brokerName=a\nstorePathRootDir=store\nauthenticationEnabled=true\nauthorizationEnabled=true";
+        check("b.conf", &format!("{keys}\ninitAuthenticationUser={json}\n"))
+    };
+    with_user("{\"username\":\u{a0}\"admin\",\u{a0}\"password\":\u{a0}\"long-secret-1\"}").ok();
+    with_user("{“username”: “admin”, “password”: “long-secret-1”}").expect(1, "use straight quotes");
+    check("proxy.json", "{\n“namesrvAddr”: “127.0.0.1:9876”\n}").expect(1, "use straight quotes in line 2");
+    run_with_file("d.json", "{\n“topic”: []\n}", "definitions check d.json").expect(2, "use straight quotes in line 2");
+}
+
 /// A pipe can be read only once.
 #[test]
 fn each_command_reads_its_file_once() {

@@ -13,7 +13,7 @@ use serde_json::{Map, Value as Json, json};
 use super::error::Error;
 use super::host_env::HostEnv;
 use super::keys::Section;
-use super::pasted_text::yaml_text;
+use super::pasted_text::{advice_on_json_quotes, plain_json, yaml_text};
 use super::quotas;
 use super::resolve::Diagnostics;
 use super::rules::normalize_path;
@@ -40,7 +40,8 @@ impl CredentialsKey {
     /// Returns the credentials, or `None` if the key is unset or malformed. The parser's error is dropped because it
     /// may quote the secret.
     pub(super) fn read(&self, values: &Values) -> Option<Credentials> {
-        let object: Map<String, Json> = json::from_java(values.secret(self.key)?.expose().as_bytes()).ok()?;
+        let object: Map<String, Json> =
+            json::from_java(plain_json(values.secret(self.key)?.expose()).as_bytes()).ok()?;
         let field = |name: &str| match object.get(name)? {
             Json::String(text) if !text.trim().is_empty() => Some(text.clone()),
             Json::Number(number) => Some(number.to_string()),
@@ -125,8 +126,9 @@ pub(super) fn check(values: &Values, diagnostics: &mut Diagnostics) {
     };
     for credentials in [INITIAL_USER, INNER_CREDENTIALS] {
         let CredentialsKey { key, name_field, secret_field } = credentials;
-        if values.secret(key).is_some() && credentials.read(values).is_none() {
-            report(key, format!(r#"{key} must be JSON of the form {{"{name_field}":"...","{secret_field}":"..."}}"#));
+        if let Some(secret) = values.secret(key).filter(|_| credentials.read(values).is_none()) {
+            let form = format!(r#"{{"{name_field}":"...","{secret_field}":"..."}}"#);
+            report(key, format!("{key} must be JSON of the form {form}{}", advice_on_json_quotes(secret.expose())));
         }
     }
     for (key, classes) in JAVA_CLASSES {

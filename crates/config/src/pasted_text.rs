@@ -9,6 +9,8 @@ use mqcontainer_env::decode_text;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+const CURLY_QUOTES: [char; 4] = ['“', '”', '‘', '’'];
+
 /// Returns whether `character` is a space outside ASCII, including those without width.
 pub fn is_special_space(character: char) -> bool {
     !character.is_ascii() && (character.is_whitespace() || matches!(character, '\u{200b}' | '\u{2060}' | '\u{feff}'))
@@ -109,7 +111,7 @@ pub fn explain_toml_error(text: &str, error: &toml::de::Error) -> String {
         "; remove this line, which is Markdown"
     } else if line.starts_with("//") {
         "; remove this comment, because JSON has none, and those of TOML begin with #"
-    } else if line.contains(['“', '”', '‘', '’']) {
+    } else if line.contains(CURLY_QUOTES) {
         "; use straight quotes, as in key = \"text\""
     } else if line.split_once('=').is_some_and(|(_, value)| is_unquoted(value)) {
         "; write a value like 10, true, \"72h\" or \"text\""
@@ -117,4 +119,12 @@ pub fn explain_toml_error(text: &str, error: &toml::de::Error) -> String {
         ""
     };
     format!("{}{advice}", error.message())
+}
+
+/// Returns the advice to append to an error about the JSON `text`, if its first syntax error is on a line with curly quotes.
+pub fn advice_on_json_quotes(text: &str) -> String {
+    let line = serde_json::from_str::<serde_json::Value>(text).err().map(|error| error.line());
+    let has_curly_quotes =
+        |line: &usize| text.lines().nth(line.saturating_sub(1)).is_some_and(|it| it.contains(CURLY_QUOTES));
+    line.filter(has_curly_quotes).map(|line| format!("; use straight quotes in line {line}")).unwrap_or_default()
 }

@@ -11,7 +11,7 @@ use serde_json::{Map, Value as Json};
 use super::error::{Error, Errors, SourceLocation};
 use super::host_env::HostEnv;
 use super::keys::{Key, Kind, Section};
-use super::pasted_text::plain_json;
+use super::pasted_text::{advice_on_json_quotes, plain_json};
 use super::raw::{PropertiesEntryInfo, RawEntry, RawTable, RawValue, line_number_at};
 use super::variables;
 
@@ -31,8 +31,10 @@ pub(super) fn parse_json(file: &Arc<Path>, text: &str) -> Result<RawTable, Error
     }
     // If both parsers fail, the error of the strict one is reported, because it has the line.
     let object = serde_json::from_str(&text).or_else(|error| json::from_request(text.as_bytes()).map_err(|_| error));
-    let object: Map<String, Json> =
-        object.map_err(|error| Error::Syntax { place: location(error.line()), message: error.to_string() })?;
+    let object: Map<String, Json> = object.map_err(|error| Error::Syntax {
+        place: location(error.line()),
+        message: format!("{error}{}", advice_on_json_quotes(&text)),
+    })?;
     let entries = object.iter().filter_map(|(written, value)| {
         let key = find_key(written);
         let name = key.map_or(written.as_str(), |key| key.name);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mqcontainer_auth::Secret;
-use mqcontainer_config::pasted_text::{explain_toml_error, plain_json, plain_toml};
+use mqcontainer_config::pasted_text::{advice_on_json_quotes, explain_toml_error, plain_json, plain_toml};
 use mqcontainer_protocol::body::group::SubscriptionGroupConfig;
 use mqcontainer_protocol::body::topic::TopicConfig;
 use mqcontainer_protocol::json;
@@ -69,11 +69,12 @@ impl Document {
             return Document::from_table(table, Some(text));
         }
         let text = &*plain_json(text);
-        let tables: JavaTables = json::from_java(text.as_bytes()).map_err(|error| error.to_string())?;
+        let explain = |error: String| error + &advice_on_json_quotes(text);
+        let tables: JavaTables = json::from_java(text.as_bytes()).map_err(|error| explain(error.to_string()))?;
         if tables.topic_config_table.is_some() || tables.subscription_group_table.is_some() {
             return Document::from_java(tables);
         }
-        Document::from_table(serde_json::from_str(text).map_err(|error| error.to_string())?, None)
+        Document::from_table(serde_json::from_str(text).map_err(|error| explain(error.to_string()))?, None)
     }
 
     /// `toml_text` is the source of `table`, unless that is JSON.
