@@ -10,6 +10,12 @@ fn consumers_read() {
     run::scenarios(java, &server::shared(java), &["consume", "pull", "lite", "admin"]);
 }
 
+#[test]
+fn broadcasting_consumers_get_what_arrives_before_they_ask_for_the_end() {
+    let Some(java) = toolchain::java() else { return };
+    run::scenarios(java, &server::shared(java), &["late_start"]);
+}
+
 /// The clients keep their default rebalance interval of 20 s, so they rebalance before the checks time out only if the
 /// broker notifies them that the group has changed.
 #[test]

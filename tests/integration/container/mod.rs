@@ -49,6 +49,7 @@ mod saved_settings;
 mod shutdown;
 pub mod slaves;
 mod stalled_consumers;
+mod starts_at_end;
 mod status_api;
 mod store_dirs;
 mod tolerance;

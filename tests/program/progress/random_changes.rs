@@ -3,10 +3,15 @@
 //!
 //! `LAG_SEEDS` sets the number of seeds, and `LAG_FROM` the first one.
 
+use std::time::{Duration, Instant};
+
 use super::*;
 use crate::support::rng::SeededRng;
 
 const STEPS: usize = 60;
+
+/// The longest time that a broker takes to ask the others about a new group, whose start may be early by as much.
+const SURVEY_TIME: Duration = Duration::from_secs(2);
 
 /// One topic and its groups.
 struct World<'a> {
@@ -17,6 +22,8 @@ struct World<'a> {
     queues: [i32; NAMES.len()],
     groups: Vec<Member>,
     groups_created: usize,
+    /// When messages were sent, and how many.
+    sends: Vec<(Instant, usize)>,
 }
 
 struct Member {
@@ -38,7 +45,9 @@ impl World<'_> {
         match self.rng.below(100) {
             0..35 => {
                 let queue = self.rng.between(0, queues.into()) as i32;
-                self.cluster.send(broker, &self.topic, queue, self.rng.within(1..=4)).await;
+                let count = self.rng.within(1..=4);
+                self.cluster.send(broker, &self.topic, queue, count).await;
+                self.sends.push((Instant::now(), count));
             }
             35..47 => self.add_queue().await,
             47..59 => self.cluster.expire_log(broker, &self.topic, queues).await,
@@ -94,6 +103,8 @@ impl World<'_> {
             let offset = cluster.offset(broker, group, queue, true).await;
             assert_eq!(offset, Some(0), "{group:?} would skip messages in queue {queue} of broker {broker}");
         }
+        let recent = self.sends.iter().filter(|(at, _)| !*has_begun && at.elapsed() <= SURVEY_TIME);
+        let repeats_max = recent.map(|(_, count)| *count as i64).sum::<i64>();
         for broker in &brokers {
             cluster.heartbeat(*broker, group).await;
         }
@@ -103,7 +114,7 @@ impl World<'_> {
         for broker in brokers {
             received += cluster.consume(broker, group, self.queues[broker]).await;
         }
-        assert_eq!(lag, received, "{group:?}");
+        assert!((lag..=lag + repeats_max).contains(&received), "{group:?}: lag {lag}, received {received}");
         assert_eq!(cluster.lag(&group.name).await, 0, "{group:?}");
         *has_begun = true;
     }
@@ -121,6 +132,7 @@ async fn the_reported_lag_is_what_a_group_then_receives() -> TestResult<()> {
             queues: [2, 0, 0],
             groups: Vec::new(),
             groups_created: 0,
+            sends: Vec::new(),
         };
         for _ in 0..STEPS {
             world.step().await;

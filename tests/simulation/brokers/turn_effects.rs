@@ -11,6 +11,7 @@ use mqcontainer_broker::engine::machine::{Host, LogWrite, PrePersistHook};
 use mqcontainer_broker::features::pull::long_poll::Pull;
 use mqcontainer_broker::messages::action::{Action, AfterCall, AfterEscape, MetadataFile, RequestId};
 use mqcontainer_broker::messages::event::Event;
+use mqcontainer_broker::tables::clients::start_surveys::Starter;
 use mqcontainer_config::Broker;
 use mqcontainer_env::{Computation, Disk};
 use mqcontainer_protocol::codes::response;
@@ -216,7 +217,7 @@ impl Host for TurnEffects {
             }
             Action::SaveRaftState { hard_state } => self.hard_states.push(hard_state),
             Action::Scan(scan) => self.scans.push(scan),
-            Action::SurveyStarts { groups } => self.scans.push(Arc::new(StartSurvey(groups))),
+            Action::SurveyStarts { starters } => self.scans.push(Arc::new(StartSurvey(starters))),
             Action::Pull { pull } => self.pulls.push(*pull),
             Action::Query { to, query } => {
                 self.queries.push((to, Box::new(move |view: &View| query.run(view, ReadMode::Blocking).unwrap())));
@@ -249,7 +250,7 @@ impl Host for TurnEffects {
 
 /// Answers a survey in a later turn, as a scan would. The simulated cluster has no other broker name.
 #[derive(Debug)]
-struct StartSurvey(Vec<Arc<str>>);
+struct StartSurvey(Vec<Starter>);
 
 impl Scan<Event> for StartSurvey {
     fn read(&self, _: &View, _: ReadMode) -> Result<Event, ReadError> {
@@ -257,6 +258,6 @@ impl Scan<Event> for StartSurvey {
     }
 
     fn failure_event(&self, _: String) -> Event {
-        Event::StartsSurveyed(self.0.iter().map(|group| (Arc::clone(group), Default::default())).collect())
+        Event::StartsSurveyed(self.0.iter().map(|starter| (starter.clone(), Default::default())).collect())
     }
 }

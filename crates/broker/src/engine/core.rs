@@ -294,6 +294,7 @@ impl Core {
             Event::GroupsSurveyed(survey) => self.on_groups_surveyed(survey, actions),
             Event::StartsSurveyed(results) => self.on_starts_surveyed(results, actions),
             Event::StartFound(found) => self.on_start_found(*found),
+            Event::PullStartFound(found) => self.on_pull_start_found(*found, actions),
             Event::Flushed(flushed) => self.on_flushed(flushed, actions),
             Event::MessagesArrived(arrivals) => self.on_messages_arrived(now, arrivals, actions),
             Event::TermStateRead(read) => self.on_term_state_read(read, actions),
@@ -412,6 +413,7 @@ impl Core {
             Some(self.last_housekeeping.plus(HOUSEKEEPING_INTERVAL_MILLIS - 1).next_tick(HOUSEKEEPING_TICK_MILLIS)),
             Some(self.stats.next_deadline()),
             self.consumer_state.pending_pulls.next_deadline(),
+            self.consumer_state.first_pulls.next_check,
             self.consumer_state.throttles.next_deadline(),
             self.clients.notifier.next_deadline(),
             self.pop.next_deadline(),
@@ -505,6 +507,7 @@ impl Core {
         self.lite_handler().on_connection_closed(Some(connection), actions);
         self.pop.cancel_polls_of(connection, None, &self.context, actions);
         self.consumer_state.broadcast_resets.on_connection_closed(connection);
+        self.drop_starts_of(connection, actions);
         self.consumer_state.group_filters.on_connection_closed(self.context.time.steady, connection);
         for pull in self.consumer_state.pending_pulls.release_connection(connection) {
             // The connection is closed, so this response is never delivered. It only makes the actor drop its entry for

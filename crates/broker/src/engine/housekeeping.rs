@@ -24,6 +24,7 @@ impl Core {
         self.consumer_state.throttles.remove_expired_claims(now);
         self.pop.remove_idle_poll_queues();
         self.retry_failed_starts();
+        self.consumer_state.first_pulls.make_room(now);
         self.consumer_state.added_queues.repeat_failed(|topic| self.metadata.topics.get(topic).is_some());
     }
 }

@@ -122,6 +122,7 @@ impl Core {
             group_filters: _,
             // These are local to the replica, and outlive the term.
             promoted: _,
+            first_pulls: _,
             filters: _,
             throttles: _,
         } = consumer_state;

@@ -39,6 +39,7 @@ use crate::features::send::fast_path::AcceptedSend;
 use crate::features::send::reply::{PendingReply, Requester};
 use crate::features::send::result::SendResponseDraft;
 use crate::features::transactions::{PreparedHalf, TransactionWrite};
+use crate::tables::clients::start_surveys::Starter;
 use crate::tables::metadata::snapshot::RegisteredTopics;
 use crate::tables::metrics::stats::MessageKind;
 use crate::tables::offsets::OffsetTable;
@@ -114,11 +115,11 @@ pub enum Action {
         /// The groups.
         groups: Vec<Arc<str>>,
     },
-    /// Asks the other masters of the cluster what they know about the start of these groups. The result is an
+    /// Asks the other masters of the cluster what they know about the start of these consumers. The result is an
     /// `Event::StartsSurveyed`.
     SurveyStarts {
-        /// The groups.
-        groups: Vec<Arc<str>>,
+        /// The consumers.
+        starters: Vec<Starter>,
     },
     /// Runs a scan: a store read that a feature, such as POP, defines for its own use. The result is the event that the
     /// scan returns.

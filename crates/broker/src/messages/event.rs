@@ -35,12 +35,12 @@ use crate::features::send::reply::{PendingReply, PushFailure};
 use crate::features::transactions::TransactionReadResult;
 use crate::tables::clients::heartbeat::DecodedHeartbeat;
 use crate::tables::clients::idle_groups::GroupSurvey;
-use crate::tables::clients::start_surveys::StartElsewhere;
+use crate::tables::clients::start_surveys::{StartElsewhere, Starter};
 use crate::tables::metadata::persistence::MetadataFile;
 use crate::tables::metadata::snapshot::Differences;
 use crate::tables::offsets::added_queues::ConsumersElsewhere;
 use crate::tables::offsets::reset_lookup::OffsetsFound;
-use crate::tables::offsets::start_lookup::StartFound;
+use crate::tables::offsets::start_lookup::{PullStartFound, StartFound};
 
 /// An input for the core to handle.
 #[derive(Debug)]
@@ -132,10 +132,12 @@ pub enum Event {
     ConsumersFound(Vec<ConsumersElsewhere>),
     /// The other replicas and brokers have been asked whether some idle groups are in use there.
     GroupsSurveyed(GroupSurvey),
-    /// The other masters have been asked about the start of these groups.
-    StartsSurveyed(Vec<(Arc<str>, StartElsewhere)>),
+    /// The other masters have been asked about the start of these consumers.
+    StartsSurveyed(Vec<(Starter, StartElsewhere)>),
     /// The search for the first offsets of an expiring group finished.
     StartFound(Box<StartFound>),
+    /// The search for the offset at which the consumer of a waiting pull starts finished.
+    PullStartFound(Box<PullStartFound>),
     /// The commit log is flushed up to this offset.
     Flushed(PhysicalOffset),
     /// New messages have become readable.
@@ -314,6 +316,12 @@ impl From<SnapshotRead> for Event {
 impl From<StartFound> for Event {
     fn from(result: StartFound) -> Event {
         Event::StartFound(Box::new(result))
+    }
+}
+
+impl From<PullStartFound> for Event {
+    fn from(result: PullStartFound) -> Event {
+        Event::PullStartFound(Box::new(result))
     }
 }
 

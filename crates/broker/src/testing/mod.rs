@@ -471,9 +471,9 @@ impl Host for TestHost<'_> {
                 let response = query.run(&self.view, ReadMode::Blocking).unwrap();
                 return self.reply(to, response);
             }
-            Action::SurveyStarts { groups } => match self.start_elsewhere {
-                Some(found) => Event::StartsSurveyed(groups.into_iter().map(|group| (group, found)).collect()),
-                None => return self.recorded_actions.push(Action::SurveyStarts { groups }),
+            Action::SurveyStarts { starters } => match self.start_elsewhere {
+                Some(found) => Event::StartsSurveyed(starters.into_iter().map(|it| (it, found)).collect()),
+                None => return self.recorded_actions.push(Action::SurveyStarts { starters }),
             },
             Action::SaveEpochs { .. } => Event::EpochsSaved { result: Ok(()) },
             Action::SaveSlaves { .. } => Event::SlaveListSaved { result: Ok(()) },

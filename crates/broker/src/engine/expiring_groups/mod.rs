@@ -33,6 +33,7 @@ use crate::handlers::ha::requirements::Mastership;
 use crate::messages::action::Action;
 use crate::tables::clients::idle_groups::GroupSurvey;
 use crate::tables::clients::registry::HEARTBEAT_TIMEOUT_MILLIS;
+use crate::tables::clients::start_surveys::SUBSCRIPTION_AGE_FIELD;
 use crate::tables::metadata::groups::is_expiring;
 
 /// The number of groups that a sweep visits in one turn.
@@ -82,6 +83,7 @@ impl Core {
         if is_expiring(&self.context.config, group) {
             response.ext.set(GROUP_AGE_FIELD, self.clients.start_age(&self.context, group));
         }
+        response.ext.set_some(SUBSCRIPTION_AGE_FIELD, self.surveyed_age(group, command));
         Ok(response)
     }
 

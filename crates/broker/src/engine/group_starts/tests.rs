@@ -1,7 +1,5 @@
 //! Tests of where a group starts on one broker. The tests decide what the other brokers know.
 
-use std::sync::Arc;
-
 use mqcontainer_protocol::body::connection::GROUP_AGE_FIELD;
 use mqcontainer_protocol::codes::request::*;
 use mqcontainer_protocol::command::Command;
@@ -78,15 +76,16 @@ fn reported_age(broker: &mut TestBroker, group: &str) -> i64 {
 /// Answers the only running survey, which must concern `group`.
 fn answer(broker: &mut TestBroker, group: &str, found: StartElsewhere) {
     let surveys = broker.recorded_actions.drain(..).filter_map(|action| match action {
-        Action::SurveyStarts { groups } => Some(groups),
+        Action::SurveyStarts { starters } => Some(starters),
         _ => None,
     });
-    assert_eq!(Vec::from_iter(surveys.flatten()), [Arc::<str>::from(group)]);
-    broker.handle_event(Event::StartsSurveyed(vec![(group.into(), found)]));
+    let results = Vec::from_iter(surveys.flatten().map(|starter| (starter, found)));
+    assert_eq!(Vec::from_iter(results.iter().map(|(starter, _)| &**starter.group())), [group]);
+    broker.handle_event(Event::StartsSurveyed(results));
 }
 
 fn started(age_millis: i64) -> StartElsewhere {
-    StartElsewhere { age_millis, from: Some(RequestedStart::End), is_incomplete: false }
+    StartElsewhere { age_millis, from: Some(RequestedStart::End), ..StartElsewhere::default() }
 }
 
 #[test]
@@ -248,7 +247,7 @@ fn an_ordinary_group_gets_what_a_returning_broker_took_before_any_heartbeat() {
 }
 
 #[test]
-fn a_pull_consumer_of_an_expiring_group_chooses_its_start_unless_the_whole_queue_is_new() {
+fn a_pull_consumer_of_an_expiring_group_chooses_its_start() {
     let broker = &mut broker();
     join_as_pull_consumer(broker, "live-1", 0);
     assert_eq!(offered_offset(broker, "live-1"), None);
@@ -258,5 +257,51 @@ fn a_pull_consumer_of_an_expiring_group_chooses_its_start_unless_the_whole_queue
     assert_eq!(offered_offset(broker, "live-1"), None, "a heartbeat starts none of its further queues");
     broker.start_elsewhere = Some(started(200_000));
     join_as_pull_consumer(broker, "live-2", 0);
-    assert_eq!(offered_offset(broker, "live-2"), Some(0));
+    assert_eq!(offered_offset(broker, "live-2"), None);
+    assert_eq!(start_at_end(broker, "live-2"), 0);
+}
+
+fn ask_for(broker: &mut TestBroker, code: i32) -> i64 {
+    offset(&broker.call(code, &[("topic", "t"), ("queueId", "0")], "")).unwrap()
+}
+
+fn pull_request(group: &str, from: i64) -> Command {
+    let from = from.to_string();
+    let target = [("consumerGroup", group), ("topic", "t"), ("queueId", "0"), ("queueOffset", from.as_str())];
+    command(PULL_MESSAGE, &[&target[..], &[("maxMsgNums", "32"), ("sysFlag", "4"), ("subscription", "*")]].concat(), "")
+}
+
+fn next_offset(response: &Command) -> i64 {
+    response.ext.get("nextBeginOffset").unwrap().parse().unwrap()
+}
+
+/// Fetches the end, pulls there, and returns the offset of the next pull.
+fn start_at_end(broker: &mut TestBroker, group: &str) -> i64 {
+    let end = ask_for(broker, GET_MAX_OFFSET);
+    let id = broker.send(pull_request(group, end));
+    next_offset(&broker.take_response(id).unwrap())
+}
+
+#[test]
+fn a_start_at_the_end_is_moved_back_once_and_a_seek_never() {
+    let broker = &mut broker();
+    assert_eq!(start_at_end(broker, "new"), 3);
+    broker.start_elsewhere = Some(started(10_000));
+    assert_eq!(["g", "g", "sibling", "TOOLS_CONSUMER"].map(|group| start_at_end(broker, group)), [2, 3, 2, 3]);
+    ask_for(broker, GET_MIN_OFFSET);
+    assert_eq!(start_at_end(broker, "seeking"), 3);
+}
+
+#[test]
+fn the_pull_of_an_unknown_broadcasting_consumer_waits_for_its_heartbeat_but_not_for_ever() {
+    let broker = &mut broker();
+    broker.start_elsewhere = Some(StartElsewhere { is_broadcasting: true, ..started(10_000) });
+    ask_for(broker, GET_MAX_OFFSET);
+    let id = broker.send(pull_request("g", 3));
+    assert!(broker.take_response(id).is_none());
+    broker.advance_millis(3_000);
+    assert_eq!(next_offset(&broker.take_response(id).unwrap()), 3);
+    broker.advance_millis(35_000);
+    let id = broker.send(pull_request("g", 3));
+    assert!(broker.take_response(id).is_some());
 }

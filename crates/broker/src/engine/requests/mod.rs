@@ -36,7 +36,7 @@ use crate::handlers::ha::slave_sync::restore::restore_entries;
 use crate::handlers::offsets::deferred_queries::{
     must_defer_query, process_deferred_resets, reject_expired_queries, take_answerable_queries,
 };
-use crate::handlers::offsets::{max_offset, min_offset, queue_ends, update_consumer_offset};
+use crate::handlers::offsets::{queue_ends, update_consumer_offset};
 use crate::handlers::scheduled::timer::recall::recall;
 use crate::handlers::send::reply::serve_other_broker;
 use crate::handlers::{lite, transactions};
@@ -68,6 +68,7 @@ impl Core {
                 UnregisterClientRequest::decode(&command.ext)
         {
             self.end_polls(client, group, actions);
+            self.consumer_state.first_pulls.on_unregistered(client.connection, group);
         }
         match self.dispatch(now, to, client, &mut command, actions) {
             Ok(Outcome::Respond(response)) => self.respond(to, response, actions),
@@ -173,8 +174,7 @@ impl Core {
             request::UPDATE_CONSUMER_OFFSET => {
                 update_consumer_offset(metadata, consumer_state, context, client, command)
             }
-            request::GET_MAX_OFFSET => max_offset(context, command),
-            request::GET_MIN_OFFSET => min_offset(context, command),
+            request::GET_MAX_OFFSET | request::GET_MIN_OFFSET => self.queue_bound(client, command),
             // A query for the max offsets of all queues.
             own::QUEUE_ENDS => return Ok(Outcome::Compute(queue_ends(metadata, consumer_state, context, command))),
             // A returning master asks this slave to stop acting as master.

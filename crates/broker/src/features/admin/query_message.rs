@@ -51,16 +51,6 @@ pub enum Query {
         /// (`Upper`).
         boundary: Boundary,
     },
-    /// QUERY_CONSUMER_OFFSET of a consumer that may ask for any start. The oldest message suits all of them if none is
-    /// older than the consumer. Otherwise the client decides.
-    OldestIfNew {
-        /// The topic.
-        topic: Arc<str>,
-        /// The queue.
-        queue: QueueId,
-        /// When the consumer started.
-        time: Millis,
-    },
     /// GET_EARLIEST_MSG_STORETIME.
     EarliestStoreTime {
         /// The topic.
@@ -103,15 +93,6 @@ impl Query {
             Query::Key(query) => query_by_key(view, query, read_mode),
             Query::OffsetByTime { topic, queue, time, boundary } => {
                 let offset = view.offset_by_time(topic, *queue, *time, *boundary, read_mode)?;
-                let mut response = ok();
-                OffsetResponse { offset }.encode(&mut response.ext);
-                Ok(response)
-            }
-            Query::OldestIfNew { topic, queue, time } => {
-                let offset = view.offset_by_time(topic, *queue, *time, Boundary::Lower, read_mode)?;
-                if offset > view.queue_range(topic, *queue).min {
-                    return Ok(Error::NotFound { reason: "the group has no offset yet".to_owned() }.to_response());
-                }
                 let mut response = ok();
                 OffsetResponse { offset }.encode(&mut response.ext);
                 Ok(response)

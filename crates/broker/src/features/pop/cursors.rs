@@ -25,11 +25,16 @@ impl PopService {
     /// Returns whether a pop that asks for the end must wait until the engine has found where its group starts.
     pub(super) fn awaits_start(&self, queue: &GroupQueue, cx: &Context<'_>) -> bool {
         let TopicGroup { topic, group } = &queue.topic_group;
+        // Only the other brokers may know that the group has started. A short poll cannot wait for them.
+        let may_have_started = || {
+            self.polls.iter_for(&queue.topic_group).any(|poll| poll.deadline > cx.broker.time.steady)
+                || cx.clients.may_have_started(cx.broker, group, topic)
+        };
         let would_skip = || {
             let start = Start::LastMessage { accepts_offer: cx.broker.config.pop.begins_with_recent };
             let view = &cx.broker.view;
             QueueHistory::of(view, topic, queue.id).start(start) > view.queue_range(topic, queue.id).min
-                && cx.clients.subscription_time(cx.broker, group, topic).is_some()
+                && may_have_started()
         };
         !topic_name::is_retry(topic)
             && self.leases.cursor(queue).is_none()

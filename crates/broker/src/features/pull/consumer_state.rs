@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use mqcontainer_protocol::ids::{QueueId, QueueOffset};
 
+use super::first_pulls::FirstPulls;
 use super::long_poll::{PendingPulls, Pull, PullCredit};
 use crate::basics::context::BrokerContext;
 use crate::tables::clients::registry::Consumers;
@@ -38,6 +39,8 @@ pub(crate) struct ConsumerState {
     pub(crate) overshot_queues: BTreeMap<(Arc<str>, QueueId), QueueOffset>,
     /// Pulls that wait for a message or for credit.
     pub(crate) pending_pulls: PendingPulls,
+    /// The consumers that start at the end of a queue.
+    pub(crate) first_pulls: FirstPulls,
     /// The parsed SQL92 expressions of subscriptions.
     pub(crate) filters: FilterCache,
     /// The filters that the members of each group use.

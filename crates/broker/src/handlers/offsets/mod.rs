@@ -13,7 +13,6 @@ use mqcontainer_protocol::headers::offset::{
     Boundary, MaxOffsetRequest, OffsetResponse, QueryConsumerOffsetRequest, QueueRequest, UpdateConsumerOffsetRequest,
 };
 use mqcontainer_protocol::ids::{QueueId, QueueOffset};
-use mqcontainer_protocol::lite;
 
 use crate::basics::context::BrokerContext;
 use crate::basics::error::Error;
@@ -24,9 +23,8 @@ use crate::handlers::ha::condition::incomplete_error;
 use crate::handlers::offsets::progress::ConsumerView;
 use crate::messages::outcome::Outcome;
 use crate::tables::clients::Clients;
-use crate::tables::clients::start_surveys::RequestedStart;
+use crate::tables::clients::start_surveys::{RequestedStart, Starter};
 use crate::tables::metadata::Metadata;
-use crate::tables::metadata::groups::is_expiring;
 use crate::tables::offsets::TopicGroup;
 use crate::tables::offsets::start::QueueHistory;
 use crate::tables::offsets::{ConsumerOffsets, TOPIC_GROUPS_MAX};
@@ -60,24 +58,22 @@ pub(crate) fn query_consumer_offset(
     let history = QueueHistory::of(&context.view, topic, queue);
     let mut offer = history.offer();
     let offer_for_time = if added_queues.awaits_groups(topic, queue) { offer } else { history.offer_without_history() };
-    let skips_history = is_expiring(&context.config, group)
-        && history.offer_without_history().is_none()
-        && lite::split(topic).is_none();
-    // The client would take the present end, and skip what has arrived since it started.
-    let subscribed_at = offer.is_none().then(|| clients.subscription_time(context, group, topic)).flatten();
-    if skips_history || subscribed_at.is_some() || offer != offer_for_time {
-        let search = |time| Query::OffsetByTime { topic: topic.into(), queue, time, boundary: Boundary::Lower };
-        match (requested_start(clients, context, client, group), subscribed_at) {
-            (None, _) => return Ok(None),
-            (Some(RequestedStart::Time), _) => offer = offer_for_time,
-            (Some(RequestedStart::End), _) if skips_history => {
-                return Ok(clients.start_time(context, group).map(search).map(Outcome::Query));
+    let starter = Starter::of_group(context, group, topic);
+    let skips_history = matches!(starter, Starter::Group(_)) && history.offer_without_history().is_none();
+    if skips_history || offer.is_none() || offer != offer_for_time {
+        let Some(from) = requested_start(clients, context, client, &starter) else { return Ok(None) };
+        match from {
+            // The client would take the present end, and skip what has arrived since it started.
+            RequestedStart::End if skips_history || offer.is_none() => {
+                let Some(time) = clients.start_time(context, &starter) else { return Ok(None) };
+                if skips_history || time < context.time.wall {
+                    let search = Query::OffsetByTime { topic: topic.into(), queue, time, boundary: Boundary::Lower };
+                    return Ok(Some(search.into()));
+                }
             }
-            (Some(RequestedStart::End), Some(time)) => return Ok(Some(Outcome::Query(search(time)))),
-            (Some(RequestedStart::Unknown), _) if skips_history && offer_for_time.is_none() => {
-                let oldest_if_new = |time| Query::OldestIfNew { topic: topic.into(), queue, time };
-                return Ok(clients.start_time(context, group).map(oldest_if_new).map(Outcome::Query));
-            }
+            RequestedStart::Time => offer = offer_for_time,
+            // If the client goes on to ask for the end, its first pull is moved back.
+            RequestedStart::Unknown if skips_history => offer = offer_for_time,
             _ => {}
         }
     }
@@ -88,10 +84,15 @@ pub(crate) fn query_consumer_offset(
 }
 
 /// Returns where a client asks to start, or `None` if its group has no member here and the other brokers must be asked.
-fn requested_start(clients: &Clients, context: &BrokerContext, client: &Client, group: &str) -> Option<RequestedStart> {
-    match clients.consumers.get(group) {
+fn requested_start(
+    clients: &Clients,
+    context: &BrokerContext,
+    client: &Client,
+    starter: &Starter,
+) -> Option<RequestedStart> {
+    match clients.consumers.get(starter.group()) {
         Some(members) => Some(members.requested_start(client.connection)),
-        None => clients.start_surveys.requested_start(group, context.time.steady),
+        None => clients.start_surveys.requested_start(starter, context.time.steady),
     }
 }
 

@@ -15,7 +15,7 @@ use crate::messages::action::Action;
 use crate::tables::rate::{Claimant, HOLD_MILLIS_MIN};
 
 /// Schedules the read of a pull. If its group is limited, the read is cut to the credit, or the pull is held.
-pub(super) fn start_read(
+pub(crate) fn start_read(
     consumer_state: &mut ConsumerState,
     context: &BrokerContext,
     mut pull: Box<Pull>,

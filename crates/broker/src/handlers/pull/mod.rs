@@ -39,13 +39,13 @@ use crate::messages::action::Action;
 use crate::tables::clients::Clients;
 use crate::tables::filter::retry;
 use crate::tables::filter::sql::{self, SqlSearch};
-use crate::tables::metadata::Metadata;
+use crate::tables::metadata::{Metadata, groups};
 use crate::tables::offsets::TopicGroup;
 use credit::start_read;
 use diversion::read_action;
 pub use responses::pull_response;
 use responses::response_policy_for;
-pub(crate) use responses::{not_found_response, offset_reset_response};
+pub(crate) use responses::{not_found_response, offset_reset_response, retry_response};
 use subscription::Subscription;
 pub(crate) use subscription::tag_filter_of;
 use waiting::hold_until;
@@ -129,15 +129,33 @@ impl PullHandler<'_> {
         if !self.ha.term_state.is_frozen()
             && let Some(offset) = self.consumer_state.take_reset(&pull, &self.clients.consumers)
         {
+            self.consumer_state.first_pulls.place(&pull);
             actions.push(Action::Reply { to, response: offset_reset_response(self.context, &pull, offset) });
             return Ok(());
         }
-        if is_limited {
+        if self.starts_at_end(&pull, command) {
+            actions.push(Action::MarkSuspended { to });
+            self.consumer_state.first_pulls.hold(pull, self.context.time.steady)?;
+        } else if is_limited {
             start_read(self.consumer_state, self.context, pull, actions);
         } else {
             actions.push(read_action(self.consumer_state, self.context, pull));
         }
         Ok(())
+    }
+
+    /// Notes a pull, and returns whether its consumer starts with it at the end of the queue (`engine/group_starts/`).
+    fn starts_at_end(&mut self, pull: &Pull, command: &Command) -> bool {
+        if groups::is_system(&pull.group) || command.ext.get(INSPECTION_FIELD).is_some() {
+            return false;
+        }
+        let ConsumerState { first_pulls, offsets, .. } = &mut *self.consumer_state;
+        let consumers = &self.clients.consumers;
+        // A broadcasting group has offsets too, but its consumers do not use them.
+        first_pulls.on_pull(pull, self.context.time.steady, || {
+            consumers.get(&pull.group).is_some_and(|members| members.message_model != MessageModel::Broadcasting)
+                && offsets.get(&pull.topic, &pull.group, pull.queue).is_some()
+        })
     }
 
     /// Returns where the consumer must continue, if its offset may be one of the site that this broker has replaced.

@@ -72,6 +72,11 @@ pub(crate) fn offset_reset_response(context: &BrokerContext, pull: &Pull, next: 
     empty_response(context, pull, response::PULL_OFFSET_MOVED, "OFFSET_RESET", next)
 }
 
+/// Builds the response that makes the client pull again at once, from `next`. Unlike after a reset, it keeps the queue.
+pub(crate) fn retry_response(context: &BrokerContext, pull: &Pull, next: QueueOffset) -> Command {
+    empty_response(context, pull, response::PULL_RETRY_IMMEDIATELY, status_name(GetStatus::NoMatchedMessage), next)
+}
+
 fn empty_response(context: &BrokerContext, pull: &Pull, code: i32, status: &str, next: QueueOffset) -> Command {
     let range = context.view.queue_range(&pull.topic, pull.queue);
     let mut response = Command { code, remark: Some(status.to_owned()), ..Command::default() };

@@ -91,7 +91,7 @@ impl Host for ActorHost {
                 self.find_consumers_elsewhere(core.context.identity.name.clone(), topics)
             }
             Action::SurveyGroups { groups } => self.survey_groups(core.context.identity.clone(), groups),
-            Action::SurveyStarts { groups } => self.survey_starts(core.context.identity.clone(), groups),
+            Action::SurveyStarts { starters } => self.survey_starts(core.context.identity.clone(), starters),
             Action::Scan(scan) => self.scan(scan),
             Action::NotifyClient { to, command } => self.notify_client(to, command),
             Action::CheckTransaction { producers, recipient_index, command } => {

@@ -1,12 +1,12 @@
-//! Asks the cluster's other masters what they know about the start of some groups (`broker/engine/group_starts/`). Java
+//! Asks the cluster's other masters what they know about the start of some consumers (`broker/engine/group_starts/`). Java
 //! brokers and older releases answer too, but report only what connected consumers ask for.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use mqcontainer_env::TaskKind;
 use mqcontainer_protocol::body::connection::{ConsumerConnection, GROUP_AGE_FIELD, GROUP_IN_USE_FIELD};
+use mqcontainer_protocol::body::heartbeat::MessageModel;
 use mqcontainer_protocol::body::route::ExtendedClusterInfo;
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
@@ -19,7 +19,9 @@ use mqcontainer_remoting::lookup::{Answers, Lookup};
 
 use super::{ActorHost, TaskResult};
 use crate::messages::event::Event;
-use crate::tables::clients::start_surveys::{RequestedStart, StartElsewhere};
+use crate::tables::clients::start_surveys::{
+    RequestedStart, START_CLIENT_FIELD, START_TOPIC_FIELD, SUBSCRIPTION_AGE_FIELD, StartElsewhere, Starter,
+};
 
 /// The time for the NameServers, and again for the brokers. A client waits three seconds for its offset.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,8 +35,8 @@ struct Masters {
 }
 
 impl ActorHost {
-    /// Always ends in an `Event::StartsSurveyed` with one result for each group.
-    pub(super) fn survey_starts(&self, own: BrokerIdentity, groups: Vec<Arc<str>>) {
+    /// Always ends in an `Event::StartsSurveyed` with one result for each starter.
+    pub(super) fn survey_starts(&self, own: BrokerIdentity, starters: Vec<Starter>) {
         let peers = &self.resources.peers;
         let (namesrv_client, broker_client) = (peers.namesrv_and_controller_client.clone(), peers.client.clone());
         let name_servers = (peers.name_servers)().to_vec();
@@ -42,8 +44,8 @@ impl ActorHost {
         let task = async move {
             let masters = find_masters(&namesrv_client, &name_servers, &own).await;
             let mut surveys = Vec::new();
-            for group in groups {
-                surveys.push(ask_masters(&broker_client, &masters, group));
+            for starter in starters {
+                surveys.push(ask_masters(&broker_client, &masters, starter));
             }
             let event = Event::StartsSurveyed(join_all(surveys).await);
             // The send fails only if the actor has ended and no longer needs the result.
@@ -84,9 +86,13 @@ fn other_masters(info: &ExtendedClusterInfo, own: &BrokerIdentity) -> Masters {
     masters
 }
 
-async fn ask_masters(client: &Client, masters: &Masters, group: Arc<str>) -> (Arc<str>, StartElsewhere) {
+async fn ask_masters(client: &Client, masters: &Masters, starter: Starter) -> (Starter, StartElsewhere) {
     let mut query = Command { code: request::GET_CONSUMER_CONNECTION_LIST, ..Command::default() };
-    ConsumerGroupRequest { consumer_group: &group }.encode(&mut query.ext);
+    ConsumerGroupRequest { consumer_group: starter.group() }.encode(&mut query.ext);
+    if let Starter::Subscriber { topic, client_id, .. } = &starter {
+        query.ext.set(START_TOPIC_FIELD, &**topic);
+        query.ext.set_some(START_CLIENT_FIELD, client_id.as_deref());
+    }
     let mut calls = Vec::new();
     for address in &masters.addresses {
         calls.push(client.call(address, query.clone(), CALL_TIMEOUT));
@@ -94,24 +100,30 @@ async fn ask_masters(client: &Client, masters: &Masters, group: Arc<str>) -> (Ar
     let mut found = StartElsewhere { is_incomplete: masters.is_incomplete, ..StartElsewhere::default() };
     for answer in join_all(calls).await {
         match answer {
-            Ok(answer) => add_answer(&mut found, &answer),
+            Ok(answer) => add_answer(&mut found, &starter, &answer),
             Err(_) => found.is_incomplete = true,
         }
     }
-    (group, found)
+    (starter, found)
 }
 
-fn add_answer(found: &mut StartElsewhere, answer: &Command) {
-    let is_unused = answer.code == response::CONSUMER_NOT_ONLINE && answer.ext.get(GROUP_IN_USE_FIELD).is_none();
-    match answer.ext.get(GROUP_AGE_FIELD).and_then(|text| text.parse::<i64>().ok()) {
+fn add_answer(found: &mut StartElsewhere, starter: &Starter, answer: &Command) {
+    let is_offline = answer.code == response::CONSUMER_NOT_ONLINE;
+    let (age_field, needs_no_age) = match starter {
+        Starter::Group(_) => (GROUP_AGE_FIELD, is_offline && answer.ext.get(GROUP_IN_USE_FIELD).is_none()),
+        // Otherwise every consumer of a healthy cluster with a Java broker would get older messages.
+        Starter::Subscriber { .. } => (SUBSCRIPTION_AGE_FIELD, is_offline || answer.code == response::SUCCESS),
+    };
+    match answer.ext.get(age_field).and_then(|text| text.parse::<i64>().ok()) {
         Some(age_millis) => found.age_millis = found.age_millis.max(age_millis),
-        None => found.is_incomplete |= !is_unused,
+        None => found.is_incomplete |= !needs_no_age,
     }
     if answer.code == response::SUCCESS
         && let Ok(members) = json::from_java::<ConsumerConnection>(&answer.body.to_bytes())
     {
         let from = RequestedStart::of(members.consume_type, members.consume_from_where);
         found.from = Some(found.from.map_or(from, |other| other.or(from)));
+        found.is_broadcasting |= members.message_model == MessageModel::Broadcasting;
     }
 }
 
@@ -153,7 +165,8 @@ mod tests {
             for answers in [[one, other], [other, one]] {
                 let mut found = StartElsewhere::default();
                 for members in answers {
-                    add_answer(&mut found, &crate::testing::command(response::SUCCESS, &[], members.to_string()));
+                    let answer = crate::testing::command(response::SUCCESS, &[], members.to_string());
+                    add_answer(&mut found, &Starter::Group("g".into()), &answer);
                 }
                 assert_eq!(found.from, Some(expected), "{answers:?}");
             }
@@ -171,7 +184,23 @@ mod tests {
             (answer(response::NO_PERMISSION, &[]), 0, true),
         ] {
             let mut found = StartElsewhere::default();
-            add_answer(&mut found, &answer);
+            add_answer(&mut found, &Starter::Group("g".into()), &answer);
+            assert_eq!((found.age_millis, found.is_incomplete), (age_millis, is_incomplete), "{answer:?}");
+        }
+    }
+
+    #[test]
+    fn a_broker_that_does_not_know_the_question_about_a_subscriber_causes_no_doubt() {
+        let starter = Starter::Subscriber { group: "g".into(), topic: "t".into(), client_id: None };
+        let answer = |code, fields: &[(&str, &str)]| crate::testing::command(code, fields, "{}");
+        for (answer, age_millis, is_incomplete) in [
+            (answer(response::CONSUMER_NOT_ONLINE, &[]), 0, false),
+            (answer(response::SUCCESS, &[]), 0, false),
+            (answer(response::SUCCESS, &[(GROUP_AGE_FIELD, "9"), (SUBSCRIPTION_AGE_FIELD, "7")]), 7, false),
+            (answer(response::NO_PERMISSION, &[]), 0, true),
+        ] {
+            let mut found = StartElsewhere::default();
+            add_answer(&mut found, &starter, &answer);
             assert_eq!((found.age_millis, found.is_incomplete), (age_millis, is_incomplete), "{answer:?}");
         }
     }

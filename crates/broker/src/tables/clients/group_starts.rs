@@ -5,9 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use mqcontainer_protocol::body::heartbeat::MessageModel;
 use mqcontainer_protocol::ids::{Millis, Moment, Now, millis};
+use mqcontainer_remoting::ConnectionId;
 
 use super::Clients;
+use super::start_surveys::Starter;
 use crate::basics::context::BrokerContext;
 use crate::tables::offsets::TopicGroup;
 
@@ -107,26 +110,54 @@ pub(crate) struct GroupStarts {
 }
 
 impl Clients {
-    /// Returns the store time from which an expiring group gets all messages, or `None` if the other brokers must be
-    /// asked first.
-    pub(crate) fn start_time(&self, context: &BrokerContext, group: &str) -> Option<Millis> {
+    /// Returns the store time from which a consumer gets all messages, or `None` if the other brokers must be asked first.
+    pub(crate) fn start_time(&self, context: &BrokerContext, starter: &Starter) -> Option<Millis> {
         let (now, idle_millis) = (context.time, millis(context.config.expiring_groups.idle_timeout));
-        // A full table has no room for the group, so nothing is known about it.
-        let unknown = GroupStart { lead_elsewhere_millis: Some(idle_millis), ..GroupStart::new(now) };
-        self.idle_groups.start(group).unwrap_or(unknown).time(now, self.takeover(context), idle_millis)
+        let start = match starter {
+            Starter::Group(group) => {
+                // A full table has no room for the group, so nothing is known about it.
+                let unknown = GroupStart { lead_elsewhere_millis: Some(idle_millis), ..GroupStart::new(now) };
+                self.idle_groups.start(group).unwrap_or(unknown)
+            }
+            Starter::Subscriber { group, topic, client_id } => {
+                let answer = self.start_surveys.answer(starter, now.steady)?;
+                let own_lead_millis = self.shared_age(context, group, topic, client_id.is_some());
+                let mut start = GroupStart { own_lead_millis, ..GroupStart::new(now) };
+                start.on_surveyed(answer.asked_at, answer.found.age_millis, answer.found.is_incomplete, idle_millis);
+                start
+            }
+        };
+        start.time(now, self.takeover(context), idle_millis)
     }
 
-    /// Returns the store time from which an ordinary group gets all messages of a topic, or `None` if nothing suggests
-    /// that it has started before now. Such a group may be far older than its subscription, so its age does not count.
-    pub(crate) fn subscription_time(&self, context: &BrokerContext, group: &str, topic: &str) -> Option<Millis> {
+    /// Returns how long ago the member on `connection` subscribed to a topic, or 0 if it has not.
+    pub(crate) fn subscription_age(
+        &self,
+        context: &BrokerContext,
+        group: &str,
+        topic: &str,
+        connection: ConnectionId,
+    ) -> i64 {
         let (now, idle_millis) = (context.time, millis(context.config.expiring_groups.idle_timeout));
-        let mut start = GroupStart { lead_elsewhere_millis: Some(0), ..GroupStart::new(now) };
-        if let Some(members) = self.consumers.get(group) {
-            for (_, subscription) in members.subscribers_of(topic) {
-                start.on_subscription(subscription.sub_version, now, idle_millis);
-            }
-        }
-        start.time(now, self.takeover(context), idle_millis).filter(|time| *time < now.wall)
+        let member = self.consumers.get(group).and_then(|members| members.consumption.get(&connection));
+        let Some(&(listed_at, version)) = member.and_then(|member| member.first_listed.get(topic)) else { return 0 };
+        let mut start = GroupStart { lead_elsewhere_millis: Some(0), ..GroupStart::new(listed_at) };
+        start.on_subscription(version, listed_at, idle_millis);
+        start.time(now, None, idle_millis).map_or(0, |time| now.wall.since(time))
+    }
+
+    /// Returns how long ago the first of the members that share a topic's queues subscribed to it. A consumer that
+    /// `chooses_offsets` may never commit one, so the others count for `groups.idle_timeout` at most.
+    pub(crate) fn shared_age(&self, context: &BrokerContext, group: &str, topic: &str, chooses_offsets: bool) -> i64 {
+        let members = self.consumers.get(group).filter(|members| members.message_model != MessageModel::Broadcasting);
+        let connections = members.into_iter().flat_map(|members| members.members.keys());
+        let age = connections.map(|id| self.subscription_age(context, group, topic, *id)).max().unwrap_or(0);
+        if chooses_offsets { age.min(millis(context.config.expiring_groups.idle_timeout)) } else { age }
+    }
+
+    /// Returns whether this replica has a sign that an ordinary group has started in a topic before now.
+    pub(crate) fn may_have_started(&self, context: &BrokerContext, group: &str, topic: &str) -> bool {
+        self.has_recent_takeover(context) || self.shared_age(context, group, topic, false) > 0
     }
 
     /// Returns whether this replica may not have heard of a consumer that has started lately.

@@ -12,7 +12,7 @@ pub(crate) mod lock_quorum;
 pub(crate) mod locks;
 pub(crate) mod notifier;
 pub mod registry;
-pub(crate) mod start_surveys;
+pub mod start_surveys;
 pub(crate) mod subscriptions;
 #[cfg(test)]
 mod tests;
@@ -43,7 +43,7 @@ pub(crate) struct Clients {
     pub(crate) idle_groups: IdleGroups,
     /// The groups that wait for their first offsets.
     pub(crate) starts: GroupStarts,
-    /// The groups about whose start the other brokers are asked.
+    /// The consumers about whose start the other brokers are asked.
     pub(crate) start_surveys: StartSurveys,
     /// The schedule for notifying consumers that their group has changed.
     pub(crate) notifier: ChangeNotifier,

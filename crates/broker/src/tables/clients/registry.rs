@@ -259,7 +259,7 @@ impl Consumers {
         consumer_group.consume_type = data.consume_type;
         consumer_group.message_model = data.message_model;
         consumer_group.consume_from_where = data.consume_from_where;
-        let client_id = Arc::clone(&member.client_id);
+        let (client_id, now) = (Arc::clone(&member.client_id), member.last_heartbeat);
         let previous_id = consumer_group.members.insert(connection, member).map(|previous| previous.client_id);
         let joined = previous_id.as_ref() != Some(&client_id);
         if joined {
@@ -284,6 +284,7 @@ impl Consumers {
         let fits = self.subscription_bytes + listed.bytes <= SUBSCRIPTION_BYTES_MAX;
         own.subscriptions = if fits { listed } else { SubscriptionList::default() };
         self.subscription_bytes += own.subscriptions.bytes;
+        own.note_listed_topics(now);
         // Only a group's sole member can unsubscribe for all.
         let keeps_previous = !replaces_own || consumer_group.members.len() > 1;
         consumer_group.set_latest_subscriptions(latest, keeps_previous);

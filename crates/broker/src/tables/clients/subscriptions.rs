@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use mqcontainer_protocol::body::heartbeat::{ConsumeFromWhere, ConsumeType, SubscriptionData};
 use mqcontainer_protocol::filter;
+use mqcontainer_protocol::ids::Now;
 use mqcontainer_remoting::ConnectionId;
 
 use super::registry::{ConsumerGroup, Subscriptions};
@@ -55,8 +56,8 @@ impl SubscriptionList {
 
 fn estimated_bytes(subscription: &SubscriptionData) -> usize {
     let SubscriptionData { topic, expression_type, sub_string, tags_set, code_set, .. } = subscription;
-    // The topic is stored a second time as the key.
-    let texts = [topic, topic, expression_type, sub_string].into_iter().chain(tags_set);
+    // The topic is also the key of two maps.
+    let texts = [topic, topic, topic, expression_type, sub_string].into_iter().chain(tags_set);
     let text_bytes: usize = texts.map(|text| size_of::<String>() + text.len()).sum();
     size_of::<SubscriptionData>() + text_bytes + code_set.len() * size_of::<i32>()
 }
@@ -74,6 +75,22 @@ pub(crate) struct Consumption {
     pub(crate) subscriptions: SubscriptionList,
     /// The last heartbeat that has changed one of the member's filters.
     pub(super) changed_by: Option<RequestId>,
+    /// For each topic of `subscriptions`, when a heartbeat first listed it, and with which version. Clients renew the
+    /// version in a rebalance.
+    pub(super) first_listed: BTreeMap<String, (Now, i64)>,
+}
+
+impl Consumption {
+    /// Makes `first_listed` follow `subscriptions`.
+    pub(super) fn note_listed_topics(&mut self, now: Now) {
+        let listed = &self.subscriptions.by_topic;
+        self.first_listed.retain(|topic, _| listed.contains_key(topic));
+        for (topic, subscription) in listed.iter() {
+            if !self.first_listed.contains_key(topic) {
+                self.first_listed.insert(topic.clone(), (now, subscription.sub_version));
+            }
+        }
+    }
 }
 
 /// A heartbeat with which a running consumer has changed a filter. Its earlier polls still have the old one.

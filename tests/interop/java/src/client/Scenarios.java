@@ -37,6 +37,7 @@ public final class Scenarios {
         Retry.register(this);
         Pull.register(this);
         Lite.register(this);
+        LateStart.register(this);
         Sql92.register(this);
         Delay.register(this);
         Timer.register(this);

@@ -1,4 +1,5 @@
 import java.util.Set;
+import org.apache.rocketmq.client.consumer.DefaultLitePullConsumer;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.common.message.MessageClientExt;
 import org.apache.rocketmq.common.message.MessageExt;
@@ -8,6 +9,10 @@ import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
 /** What differs between the client API of 5.5.0 and that of 4.9.8. */
 final class Compat {
     static void broadcasting(DefaultMQPushConsumer consumer) {
+        consumer.setMessageModel(MessageModel.BROADCASTING);
+    }
+
+    static void broadcasting(DefaultLitePullConsumer consumer) {
         consumer.setMessageModel(MessageModel.BROADCASTING);
     }
 
