@@ -30,7 +30,7 @@
 //!   (`store/commit_log/flush.rs`).
 //!
 //! A broker neither binds its ports nor registers with the NameServers. The container does both, and gives the broker
-//! its channels to other brokers (`PeerChannels`).
+//! its channels to other brokers (`PeerChannels`). `registration/` only decides what the container sends, and when.
 
 #![cfg(target_os = "linux")]
 #![warn(clippy::too_many_lines)]
@@ -41,6 +41,7 @@ pub mod engine;
 pub mod features;
 pub mod handlers;
 pub mod messages;
+pub mod registration;
 pub mod runtime;
 pub mod tables;
 #[cfg(test)]

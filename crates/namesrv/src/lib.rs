@@ -33,11 +33,14 @@ mod registration_queues;
 mod request;
 mod service;
 mod settings;
+mod simulated;
 mod table;
 
 pub use error::{Error, StartError};
 pub use refusals::Refusals;
 pub use service::{Handle, Options, RouteCounts, start, start_embedded, start_with_credentials};
 pub use settings::Settings;
+#[doc(hidden)]
+pub use simulated::SimulatedNameServer;
 pub use table::TABLE_FULL;
 pub use table::{Embedding, Limits, Rules};

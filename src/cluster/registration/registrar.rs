@@ -6,6 +6,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_broker::registration::calls::{self, EncodedBody};
+use mqcontainer_broker::registration::plan::{
+    Call, CallKind, LogEvent, Outcome, RegistrationPayload, RegistrationPlan, Timestamps, UNREGISTER_TIMEOUT,
+};
 use mqcontainer_broker::{MasterAddresses, Members};
 use mqcontainer_env::mailbox::{self, Receiver, Sender, oneshot};
 use mqcontainer_env::sleep_or_pending;
@@ -18,22 +22,16 @@ use mqcontainer_remoting::{Client, Connection, ConnectionId, Request, Service, T
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use super::calls::{self, EncodedBody};
 use super::discovery::Discovery;
-use super::plan::{Call, CallKind, LogEvent, Outcome, RegistrationPayload, RegistrationPlan, Timestamps};
 use super::{DuplicateMaster, NameServerStatus, RegistrationUpdate};
 use crate::cluster::subscribers::{Subscribers, Subscription};
 
 /// Maximum number of events queued for the actor; senders wait when the queue is full.
 const QUEUED_EVENTS_MAX: usize = 1024;
-/// Overall timeout for unregistering from all NameServers.
-const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long [`Registrar::update_and_wait`] waits for unresponsive NameServers.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The plan schedules the retries, so this delay only lets all brokers share one failed connection attempt.
 const CONNECT_BACKOFF: Duration = Duration::from_millis(100);
-/// Timeout for asking a NameServer for the members of a broker group, the brokers that share a name (Java: 3 s).
-const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The reason why a registration exceeds a size limit, by broker and NameServer address.
 type SizeLimitErrors = BTreeMap<(BrokerIdentity, String), String>;
@@ -589,18 +587,13 @@ async fn execute_call(client: &Client, compute_pool: &ComputePool, call: &Call) 
         }
     };
     let registration = &call.payload.registration;
-    let timeout = match call.kind {
-        CallKind::Unregister => UNREGISTER_TIMEOUT,
-        CallKind::Members => MEMBERS_TIMEOUT,
-        _ => registration.timeout,
-    };
     let outcome = match build_command(compute_pool, call).await {
         Err(reason) => Outcome::Failed(size_limit_error.insert(reason).clone()),
         Ok(command) if call.kind == CallKind::Heartbeat => match connection.push(command) {
             Ok(()) => Outcome::Done,
             Err(error) => unreachable(&error),
         },
-        Ok(command) => match connection.call(command, timeout).await {
+        Ok(command) => match connection.call(command, call.timeout()).await {
             Ok(response) => {
                 if call.kind == CallKind::Register && response.code == response::SUCCESS {
                     undefined_networks = calls::undefined_networks(registration, &response);

@@ -508,10 +508,10 @@ fn new_scan_timer(period: Duration) -> Interval {
     interval
 }
 
-fn success_response(response: Response) -> Command {
+pub(crate) fn success_response(response: Response) -> Command {
     Command { code: response::SUCCESS, ext: response.ext, body: response.body.into(), ..Command::default() }
 }
 
-fn error_response(error: &Error) -> Command {
+pub(crate) fn error_response(error: &Error) -> Command {
     Command { code: error.code(), remark: Some(error.to_string()), ..Command::default() }
 }

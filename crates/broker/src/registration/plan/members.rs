@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
-use mqcontainer_broker::Members;
-
 use super::next_round;
+use crate::Members;
 
 /// State of the periodic member query for one group on one NameServer (Java: `syncBrokerMemberGroup`).
 #[derive(Debug)]

@@ -20,7 +20,7 @@ use mqcontainer_protocol::ids::BrokerId;
 
 use super::members::MemberPoll;
 use super::{BrokerEntry, CallKind, Outcome, RegistrationPayload, next_round};
-use crate::cluster::registration::ActingMasterOptions;
+use crate::registration::ActingMasterOptions;
 
 /// Interval of attempts to reach a NameServer. It is short, because one that returns holds its clients' queries until
 /// the brokers have registered.

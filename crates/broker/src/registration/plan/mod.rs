@@ -1,5 +1,5 @@
 //! Decides when to send which request to each NameServer, in order to keep the brokers registered. This module does no
-//! I/O; `registrar.rs` sends the requests.
+//! I/O; the container's registrar sends the requests.
 //!
 //! Each broker is registered with each NameServer independently:
 //!
@@ -24,8 +24,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer_broker::tables::metadata::snapshot::RegisteredTopics;
-use mqcontainer_broker::{MasterAddresses, Members};
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity, Millis, Moment, millis};
 use mqcontainer_remoting::lookup::merge_replicas;
 use tokio::sync::OnceCell;
@@ -34,10 +32,17 @@ use self::schedule::Schedule;
 use self::state::RegistrationState;
 use super::calls::EncodedBody;
 use super::{ActingMasterOptions, DuplicateMaster, NameServerStatus, Registration, RegistrationUpdate};
+use crate::tables::metadata::snapshot::RegisteredTopics;
+use crate::{MasterAddresses, Members};
 
 /// How long a former master waits before it registers as a slave. Its successor registers meanwhile, so that no client
 /// fetches a route without a master and keeps it for 30 s.
 const DEMOTION_DELAY: Duration = Duration::from_secs(2);
+
+/// Overall timeout for unregistering from all NameServers.
+pub const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for asking a NameServer for the members of a broker group, the brokers that share a name (Java: 3 s).
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Periodic requests are sent on a tick of at most this period.
 const TICK: Duration = Duration::from_secs(1);
@@ -51,7 +56,7 @@ pub(super) fn next_round(now: Duration, period: Duration) -> Duration {
 
 /// The current time on the monotonic clock and on the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Timestamps {
+pub struct Timestamps {
     /// Used for scheduling.
     pub monotonic: Duration,
     /// Used for status reports.
@@ -60,15 +65,30 @@ pub(super) struct Timestamps {
 
 /// A request to one NameServer about one broker.
 #[derive(Clone, Debug)]
-pub(super) struct Call {
+pub struct Call {
+    /// The NameServer's address.
     pub server: String,
+    /// The broker's registration.
     pub payload: Arc<RegistrationPayload>,
+    /// What to request.
     pub kind: CallKind,
+}
+
+impl Call {
+    /// Returns how long to wait for the response.
+    pub fn timeout(&self) -> Duration {
+        match self.kind {
+            CallKind::Unregister => UNREGISTER_TIMEOUT,
+            CallKind::Members => MEMBERS_TIMEOUT,
+            _ => self.payload.registration.timeout,
+        }
+    }
 }
 
 /// A registration with its body, which is encoded once for all NameServers, and only when it is first sent.
 #[derive(Debug)]
-pub(super) struct RegistrationPayload {
+pub struct RegistrationPayload {
+    /// What the broker registers.
     pub registration: Registration,
     /// The topics to send instead of those in `registration.body`.
     pub topics: Option<RegisteredTopics>,
@@ -78,7 +98,7 @@ pub(super) struct RegistrationPayload {
 
 /// The kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum CallKind {
+pub enum CallKind {
     /// REGISTER_BROKER 103.
     Register,
     /// QUERY_DATA_VERSION 322: checks whether the NameServer already has the broker's current topics.
@@ -94,13 +114,16 @@ pub(super) enum CallKind {
 
 /// How a request ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub enum Outcome {
     /// A register or unregister request succeeded, or a heartbeat was sent.
     Done,
     /// A slave's registration succeeded and returned its master.
     SlaveRegistered(MasterAddresses),
-    /// Result of a data version query: whether the NameServer's topics differ or are missing.
-    VersionCompared { differs: bool },
+    /// Result of a data version query.
+    VersionCompared {
+        /// Whether the NameServer's topics differ or are missing.
+        differs: bool,
+    },
     /// The group's members, from a member query.
     Members(Members),
     /// The NameServer responded with an error, or its response could not be parsed.
@@ -113,7 +136,7 @@ pub(super) enum Outcome {
 
 /// A change of state that should be logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum LogEvent {
+pub enum LogEvent {
     /// The broker is newly registered with a NameServer.
     Registered,
     /// The first of a series of failures.
@@ -122,7 +145,7 @@ pub(super) enum LogEvent {
 
 /// The registration state of every broker at every NameServer, from which the next requests follow.
 #[derive(Debug, Default)]
-pub(super) struct RegistrationPlan {
+pub struct RegistrationPlan {
     servers: BTreeMap<String, NameServerEntry>,
     brokers: BTreeMap<BrokerIdentity, BrokerEntry>,
     /// Each slave's master as last reported by a NameServer; kept when the master goes away.
@@ -472,14 +495,17 @@ impl RegistrationPlan {
         &self.members
     }
 
+    /// Returns whether this NameServer is in the list.
     pub fn has_server(&self, address: &str) -> bool {
         self.servers.contains_key(address)
     }
 
+    /// Returns whether this broker has been added and not removed.
     pub fn has_broker(&self, identity: &BrokerIdentity) -> bool {
         self.brokers.contains_key(identity)
     }
 
+    /// Returns the brokers that have been added and not removed.
     pub fn brokers(&self) -> Vec<BrokerIdentity> {
         self.brokers.keys().cloned().collect()
     }

@@ -7,12 +7,12 @@
 
 use std::time::Duration;
 
-use mqcontainer_broker::{MasterAddresses, Members};
 use mqcontainer_protocol::body::register::RegisterBrokerBody;
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity, Millis};
 
 use super::plan::{Call, CallKind, Outcome, RegistrationPlan, Timestamps, next_round};
 use super::{ActingMasterOptions, NameServerStatus, Registration};
+use crate::{MasterAddresses, Members};
 
 enum Event {
     /// Advances the time by this many seconds.

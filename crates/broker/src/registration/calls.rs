@@ -3,8 +3,6 @@
 //! (`compatibleWithOldNameSrv`).
 
 use bytes::Bytes;
-use mqcontainer_broker::tables::metadata::snapshot::RegisteredTopics;
-use mqcontainer_broker::{MasterAddresses, Members};
 use mqcontainer_protocol::body::data_version::DataVersion;
 use mqcontainer_protocol::body::oversized::BODY_BYTES_MAX;
 use mqcontainer_protocol::body::register::INFLATED_MAX;
@@ -18,14 +16,17 @@ use mqcontainer_protocol::headers::namesrv::{
     RegisterBrokerResponse, ReplicaFactsRequest, SecondMasterResponse, route_query,
 };
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
+use mqcontainer_protocol::record::body_crc;
 use mqcontainer_protocol::{json, topic_name};
 
 use super::plan::{CallKind, Outcome};
 use super::{ActingMasterOptions, DuplicateMaster, Registration};
+use crate::tables::metadata::snapshot::RegisteredTopics;
+use crate::{MasterAddresses, Members};
 
 /// The body of a registration, ready to be sent to every NameServer, with its checksum.
 #[derive(Clone, Debug, Default)]
-pub(super) struct EncodedBody {
+pub struct EncodedBody {
     bytes: Bytes,
     crc32: i32,
     is_compressed: bool,
@@ -39,7 +40,7 @@ impl EncodedBody {
     ///
     /// # Errors
     /// The body is too large even when compressed. The text is meant for the operator.
-    pub(super) fn new(registration: &Registration, topics: Option<&RegisteredTopics>) -> Result<EncodedBody, String> {
+    pub fn new(registration: &Registration, topics: Option<&RegisteredTopics>) -> Result<EncodedBody, String> {
         let mut body = registration.body.clone();
         if let Some(topics) = topics {
             body.topic_config_serialize_wrapper.topic_config_table = topics.to_table().topic_config_table;
@@ -61,15 +62,14 @@ impl EncodedBody {
         }
     }
 
-    #[expect(clippy::cast_possible_wrap, reason = "the highest bit is cleared, as in Java's UtilAll.crc32")]
     fn with_checksum(bytes: Vec<u8>, is_compressed: bool) -> EncodedBody {
-        let crc32 = (crc32fast::hash(&bytes) & 0x7FFF_FFFF) as i32;
+        let crc32 = body_crc(&bytes).cast_signed();
         EncodedBody { bytes: bytes.into(), crc32, is_compressed }
     }
 }
 
 /// Builds and signs the request of the given kind. Only a registration uses `body`.
-pub(super) fn command(kind: CallKind, registration: &Registration, body: &EncodedBody) -> Command {
+pub fn command(kind: CallKind, registration: &Registration, body: &EncodedBody) -> Command {
     let mut command = match kind {
         CallKind::Register => register_request(registration, body),
         CallKind::Query => data_version_request(registration),
@@ -157,14 +157,14 @@ fn register_request(registration: &Registration, body: &EncodedBody) -> Command 
 /// A broker can advertise an extra address for each named client network. Returns the names that the NameServer does
 /// not define, according to its `response` to a successful registration. If the NameServer does not support client
 /// networks, all names are returned.
-pub(super) fn undefined_networks(registration: &Registration, response: &Command) -> Vec<String> {
+pub fn undefined_networks(registration: &Registration, response: &Command) -> Vec<String> {
     let known = KnownNetworksResponse::decode(&response.ext).ok().and_then(|header| header.names).unwrap_or_default();
     let names = registration.network_addresses.names();
     names.filter(|name| known.split(';').all(|known| known != *name)).map(str::to_owned).collect()
 }
 
 /// Returns whether the NameServer keeps producers away from the broker, if `response` can tell.
-pub(super) fn is_drained(kind: CallKind, response: &Command) -> Option<bool> {
+pub fn is_drained(kind: CallKind, response: &Command) -> Option<bool> {
     let can_tell = matches!(kind, CallKind::Register | CallKind::Query) && response.code == response::SUCCESS;
     can_tell.then(|| DrainedResponse::decode(&response.ext).is_ok_and(|header| header.is_drained == Some(true)))
 }
@@ -190,7 +190,7 @@ fn heartbeat_timeout_millis(registration: &Registration) -> Option<i64> {
 }
 
 /// Converts a NameServer's response into an outcome.
-pub(super) fn parse_response(kind: CallKind, registration: &Registration, response: &Command) -> Outcome {
+pub fn parse_response(kind: CallKind, registration: &Registration, response: &Command) -> Outcome {
     // An old NameServer lists the group as the route of a special topic. If that topic does not exist, no member has
     // registered yet.
     if kind == CallKind::Members && response.code == response::TOPIC_NOT_EXIST && uses_legacy_requests(registration) {
