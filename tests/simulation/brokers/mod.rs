@@ -20,6 +20,7 @@ mod moves;
 mod older_tables;
 mod one_way_cuts;
 mod pops;
+mod routed;
 mod timers;
 mod turn_effects;
 mod unread;

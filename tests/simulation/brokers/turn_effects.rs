@@ -85,7 +85,7 @@ pub struct Upstream {
 }
 
 impl Upstream {
-    fn from_master(term: Option<Term>, master: MasterAddresses) -> Upstream {
+    pub fn from_master(term: Option<Term>, master: MasterAddresses) -> Upstream {
         Upstream { term, log_address: master.ha_address.and(master.address.clone()), address: master.address }
     }
 
@@ -114,6 +114,8 @@ pub struct TurnEffects {
     pub calls: Vec<Call>,
     /// Whether the broker has asked for the addresses of the other replicas.
     pub finds_replicas: bool,
+    /// Whether the topics or the role that the broker registers have changed.
+    pub publishes_registration: bool,
     /// The broker to follow, if the turn has named one.
     pub upstream: Option<Upstream>,
     /// The bodies of the messages that an acting master forwards (escapes) to another master.
@@ -144,6 +146,7 @@ impl TurnEffects {
             queries: Vec::new(),
             calls,
             finds_replicas,
+            publishes_registration: false,
             upstream,
             escapes,
             hard_states,
@@ -230,6 +233,7 @@ impl Host for TurnEffects {
                 self.calls.push(Call { address: None, command, timeout_millis: UPSTREAM_TIMEOUT_MILLIS, then });
             }
             Action::FindReplicas => self.finds_replicas = true,
+            Action::PublishRegistration => self.publishes_registration = true,
             Action::SetUpstream(master) => self.upstream = Some(Upstream::from_master(None, master)),
             Action::FollowMaster { term, master } => self.upstream = Some(Upstream::from_master(Some(term), master)),
             Action::FollowMember { term, leader, request_address } => {
@@ -242,7 +246,7 @@ impl Host for TurnEffects {
                 self.raft_messages.push((to, message, core.ha.dledger_member().map(|member| member.gossip())));
             }
             Action::ProbeMember { member } => self.probes.push(member),
-            // The others concern NameServers and connections, which are not simulated.
+            // The others concern other broker names and the connections of clients, which are not simulated.
             _ => {}
         }
     }

@@ -1,23 +1,27 @@
 //! Checks that the verdict of `status` agrees with a real send and a real read, once a fault has settled.
 //!
-//! The product's rules judge what the members that respond report. The caller reaches every member, whatever lies between
-//! them. NameServers are not simulated, so the master with the highest term counts as the registered one.
+//! The product's rules judge what the members that respond report. The seeds here have faults of brokers, and `routed/`
+//! has those of the caller's links and of the NameServers' links.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use mqcontainer_admin::internal::impact_of_replicas;
 use mqcontainer_admin::{Broker, RuntimeInfo};
 use mqcontainer_broker::handlers::pull::pull_response;
+use mqcontainer_protocol::body::route::BrokerMemberGroupBody;
 use mqcontainer_protocol::body::stats::KvTable;
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::namesrv::BrokerMemberGroupRequest;
 use mqcontainer_protocol::headers::pull::PullRequest;
 use mqcontainer_protocol::headers::send::SendRequest;
 use mqcontainer_protocol::ids::BrokerId;
 use mqcontainer_protocol::{json, sys_flag};
+use mqcontainer_remoting::lookup::merge_replicas;
 use mqcontainer_store::{GetStatus, ReadMode, ReadRequest, View};
 
-use super::cluster::{Cluster, Conditions, Mode, address};
+use super::cluster::{Cluster, Conditions, Mode, ResponseSlot, Role, address};
 use super::load::TOPIC;
 use super::turn_effects::TurnEffects;
 use crate::disk::Crash;
@@ -30,7 +34,16 @@ const SEND_INTERVAL_MILLIS: i64 = 500;
 /// It exceeds every time limit that a broker sets for a send.
 const RESPONSE_MILLIS: i64 = 6_000;
 
-const AVAILABLE: &str = "Clients can send and receive";
+pub const AVAILABLE: &str = "Clients can send and receive";
+
+/// Where `status`, the send and the read come from.
+#[derive(Clone, Copy)]
+pub enum Caller {
+    /// It reaches every member, whatever lies between them, and takes the master with the highest term.
+    Everywhere,
+    /// This process, which asks the NameServers, and uses the network.
+    Client(usize),
+}
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -84,7 +97,7 @@ fn run<M: Mode>(mut cluster: Cluster<M>, fault: Fault, victims: Victims) -> Resu
     (cluster.conditions, cluster.answers_reads) = (Conditions::CALM, true);
     produce(&mut cluster);
     cluster.advance(30_000);
-    let before = check(&mut cluster)?;
+    let before = check(&mut cluster, Caller::Everywhere)?;
     if before.as_deref() != Some(AVAILABLE) {
         return Err(format!("the verdict before the fault is {before:?}"));
     }
@@ -99,7 +112,8 @@ fn run<M: Mode>(mut cluster: Cluster<M>, fault: Fault, victims: Victims) -> Resu
     let (began_at, mut checked) = (cluster.now, Vec::from_iter(before));
     for millis in CHECK_MILLIS {
         cluster.run_until(began_at + millis);
-        checked.extend(check(&mut cluster).map_err(|violation| format!("after {millis} ms, {violation}"))?);
+        let outcome = check(&mut cluster, Caller::Everywhere);
+        checked.extend(outcome.map_err(|violation| format!("after {millis} ms, {violation}"))?);
     }
     if checked.len() > 1 { Ok(checked) } else { Err("the fault does not settle".to_owned()) }
 }
@@ -121,13 +135,21 @@ fn inject<M: Mode>(cluster: &mut Cluster<M>, fault: Fault, member: usize) {
     }
 }
 
+/// The brokers that a caller knows of.
+#[derive(PartialEq)]
+struct Listing {
+    master: Option<usize>,
+    replicas: Vec<usize>,
+}
+
 /// Compares the verdict with a send and a read, and returns it. Returns `None` if it has changed meanwhile.
-fn check<M: Mode>(cluster: &mut Cluster<M>) -> Result<Option<String>, String> {
-    let (master, summary) = (registered_master(cluster), verdict(cluster));
-    let readers = master.map_or_else(|| responding(cluster), |master| vec![master]);
-    let has_read = readers.into_iter().any(|member| succeeds(cluster, member, pull_command()));
-    let has_sent = master.is_some_and(|master| succeeds(cluster, master, send_command()));
-    if (registered_master(cluster), verdict(cluster)) != (master, summary.clone()) {
+pub fn check<M: Mode>(cluster: &mut Cluster<M>, caller: Caller) -> Result<Option<String>, String> {
+    let listing = list(cluster, caller);
+    let (summary, responders) = verdict(cluster, caller, &listing);
+    let readers = listing.master.filter(|master| responders.contains(master)).map_or(responders, |master| vec![master]);
+    let has_read = readers.into_iter().any(|member| succeeds(cluster, caller, member, pull_command()));
+    let has_sent = listing.master.is_some_and(|master| succeeds(cluster, caller, master, send_command()));
+    if list(cluster, caller) != listing || verdict(cluster, caller, &listing).0 != summary {
         return Ok(None);
     }
     let expected = match (has_sent, has_read) {
@@ -148,34 +170,66 @@ fn responding<M: Mode>(cluster: &Cluster<M>) -> Vec<usize> {
     (0..cluster.members.len()).filter(responds).collect()
 }
 
-fn registered_master<M: Mode>(cluster: &Cluster<M>) -> Option<usize> {
+pub fn registered_master<M: Mode>(cluster: &Cluster<M>) -> Option<usize> {
     let running = |member: &usize| cluster.members[*member].running.as_ref().unwrap();
     let is_master = |member: &usize| running(member).machine.core.registration_info().identity.id == BrokerId::MASTER;
     responding(cluster).into_iter().filter(is_master).max_by_key(|member| running(member).log.term)
 }
 
-fn verdict<M: Mode>(cluster: &mut Cluster<M>) -> String {
-    let master = registered_master(cluster);
-    let mut replicas = Vec::new();
-    for (slave_id, member) in (1..).zip(responding(cluster)) {
-        let query = Command { code: request::GET_BROKER_RUNTIME_INFO, ..Command::default() };
-        let Some(reply) = call(cluster, member, query) else { continue };
-        let statistics: KvTable = json::from_java(&reply.body.to_bytes()).unwrap();
-        let id = if master == Some(member) { 0 } else { slave_id };
-        let broker = Broker::new("c".to_owned(), "g".to_owned(), id, address(member));
-        replicas.push((broker, RuntimeInfo(statistics.table), cluster.members[member].config.effective()));
+/// Merges what the NameServers tell the caller, as `status` does.
+fn list<M: Mode>(cluster: &mut Cluster<M>, caller: Caller) -> Listing {
+    if matches!(caller, Caller::Everywhere) {
+        return Listing { master: registered_master(cluster), replicas: responding(cluster) };
     }
-    impact_of_replicas(replicas).summary
+    let identity = &cluster.members[0].config.identity;
+    let mut query = Command { code: request::GET_BROKER_MEMBER_GROUP, ..Command::default() };
+    BrokerMemberGroupRequest { cluster_name: &identity.cluster, broker_name: &identity.name }.encode(&mut query.ext);
+    let mut views = Vec::new();
+    for name_server in cluster.processes_with(Role::NameServer) {
+        let Some(reply) = call(cluster, caller, name_server, query.clone()) else { continue };
+        let body: BrokerMemberGroupBody = json::from_java(&reply.body.to_bytes()).unwrap();
+        views.push(body.broker_member_group.broker_addrs);
+    }
+    let addresses = merge_replicas(&Vec::from_iter(&views), BrokerId::MASTER.0).unwrap_or_default();
+    let process = |address: &String| cluster.process_at(address).unwrap();
+    Listing {
+        master: addresses.get(&BrokerId::MASTER.0).map(process),
+        replicas: addresses.values().map(process).collect(),
+    }
 }
 
-fn call<M: Mode>(cluster: &mut Cluster<M>, member: usize, command: Command) -> Option<Command> {
-    let (slot, deadline) = (cluster.submit(member, command), cluster.now + RESPONSE_MILLIS);
+/// Returns the verdict, and the replicas that have responded.
+fn verdict<M: Mode>(cluster: &mut Cluster<M>, caller: Caller, listing: &Listing) -> (String, Vec<usize>) {
+    let (mut replicas, mut responders) = (Vec::new(), Vec::new());
+    for (slave_id, &member) in (1..).zip(&listing.replicas) {
+        let query = Command { code: request::GET_BROKER_RUNTIME_INFO, ..Command::default() };
+        let Some(reply) = call(cluster, caller, member, query) else { continue };
+        let statistics: KvTable = json::from_java(&reply.body.to_bytes()).unwrap();
+        let id = if listing.master == Some(member) { 0 } else { slave_id };
+        let broker = Broker::new("c".to_owned(), "g".to_owned(), id, address(member));
+        replicas.push((broker, RuntimeInfo(statistics.table), cluster.members[member].config.effective()));
+        responders.push(member);
+    }
+    (impact_of_replicas(replicas).summary, responders)
+}
+
+fn call<M: Mode>(cluster: &mut Cluster<M>, caller: Caller, to: usize, command: Command) -> Option<Command> {
+    let slot = match caller {
+        Caller::Everywhere => cluster.submit(to, command),
+        Caller::Client(client) => {
+            let (slot, address) = (ResponseSlot::default(), cluster.processes[to].address.clone());
+            let result = Rc::clone(&slot);
+            cluster.call(client, (&address, command, RESPONSE_MILLIS), move |_, reply| drop(result.replace(reply)));
+            slot
+        }
+    };
+    let deadline = cluster.now + RESPONSE_MILLIS;
     while slot.borrow().is_none() && cluster.step(deadline) {}
     slot.take()
 }
 
-fn succeeds<M: Mode>(cluster: &mut Cluster<M>, member: usize, command: Command) -> bool {
-    call(cluster, member, command).is_some_and(|reply| reply.code == response::SUCCESS)
+fn succeeds<M: Mode>(cluster: &mut Cluster<M>, caller: Caller, member: usize, command: Command) -> bool {
+    call(cluster, caller, member, command).is_some_and(|reply| reply.code == response::SUCCESS)
 }
 
 /// Keeps sending to the master, as the clients of a cluster in use do.

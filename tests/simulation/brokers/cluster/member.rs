@@ -18,8 +18,9 @@ use mqcontainer_remoting::ConnectionId;
 use mqcontainer_replication::sender::LogState;
 use mqcontainer_store::{ArchiveAccess, Progress, Store, View};
 
+use super::name_servers::Registrations;
 use super::replication::Links;
-use super::{Bug, Cluster, Mode, Outcome, Process, START_MILLIS};
+use super::{Bug, Cluster, Mode, Outcome, Process, Role, START_MILLIS};
 use crate::brokers::turn_effects::{Call, TurnEffects, Upstream};
 use crate::disk::{Crash, SimDisk};
 
@@ -65,6 +66,8 @@ pub struct RunningBroker<M: Mode> {
     pub upstream: Upstream,
     pub links: Links,
     pub state: M::Incarnation,
+    /// `None` in a cluster without NameServers.
+    pub(super) registrations: Option<Registrations>,
     config: Arc<Broker>,
     replies: BTreeMap<RequestId, Reply<M>>,
 }
@@ -89,6 +92,7 @@ impl<M: Mode> RunningBroker<M> {
             inputs: Inputs::default(),
             upstream: Upstream::default(),
             state: M::Incarnation::default(),
+            registrations: None,
             config: Arc::clone(config),
             replies: BTreeMap::new(),
         })
@@ -166,7 +170,7 @@ impl<M: Mode> Cluster<M> {
     /// Adds a broker that is not running yet. All members are added before the first server.
     pub fn add_member(&mut self, config: Broker, group: usize, host: usize, disk: SimDisk, clock_rate: i64) {
         assert_eq!(self.members.len(), self.processes.len());
-        self.processes.push(Process::new(host, config.client_endpoint(), clock_rate));
+        self.processes.push(Process::new(Role::Broker, host, config.client_endpoint(), clock_rate));
         let (config, state) = (Arc::new(config), M::Member::default());
         self.members.push(Member { config, group, disk, hangs_until: 0, errors_before: 0, running: None, state });
     }
@@ -226,6 +230,7 @@ impl<M: Mode> Cluster<M> {
         };
         self.verify(outcome);
         if self.processes[member].is_up {
+            self.begin_registration(member);
             self.begin_survey(member);
             self.turn(member);
         }
@@ -259,6 +264,9 @@ impl<M: Mode> Cluster<M> {
         if crash == Crash::Process || !self.io_rng.percent(self.conditions.silent_power_loss_percent) {
             self.reset_links(member);
         }
+        if crash == Crash::Process {
+            self.close_name_server_connections(member);
+        }
         let replies = self.members[member].running.take().unwrap().replies;
         replies.into_values().for_each(|reply| reply(self, None));
     }
@@ -284,7 +292,8 @@ impl<M: Mode> Cluster<M> {
         self.schedule_in(member, millis, move |cluster| cluster.push_event(member, event));
     }
 
-    /// Delivers a request to a member, without the network. `then` receives the response, if there is one.
+    /// Delivers a request to a member, without the network, so that no cut affects it: a client that can be cut off uses
+    /// `call`. `then` receives the response, if there is one.
     pub fn request<R: Outcome>(
         &mut self,
         member: usize,
@@ -328,7 +337,7 @@ impl<M: Mode> Cluster<M> {
         }
         let outcome = M::before_effects(self, member, &mut effects);
         self.verify(outcome);
-        let failure = effects.failure.take();
+        let (failure, has_changed) = (effects.failure.take(), effects.publishes_registration);
         self.apply_effects(member, effects);
         let outcome = match failure {
             Some(reason) => {
@@ -340,6 +349,7 @@ impl<M: Mode> Cluster<M> {
                 let deadline = if running.inputs.is_empty() { running.machine.next_deadline() } else { now.steady };
                 self.wake_at(member, deadline);
                 self.run_links(member);
+                self.update_registration(member, has_changed);
                 M::after_effects(self, member)
             }
         };

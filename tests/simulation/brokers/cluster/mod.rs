@@ -7,6 +7,7 @@
 //! member.rs       a broker, its requests and its turns
 //! disk_work.rs    its jobs, file writes and reads
 //! network.rs      partitions, ordered delivery and calls
+//! name_servers.rs the NameServers, and the registration of the brokers
 //! replication.rs  carries the messages of the product's `Follower` and `Sender`
 //! founding.rs     carries the queries of the product's `Survey`
 //! script.rs       what scripted runs and the search for injected bugs need
@@ -21,6 +22,7 @@ mod coverage;
 mod disk_work;
 mod founding;
 mod member;
+mod name_servers;
 mod network;
 mod process;
 mod replication;
@@ -29,6 +31,7 @@ mod script;
 use std::collections::BTreeMap;
 
 use mqcontainer_broker::engine::machine::Input;
+use mqcontainer_namesrv::SimulatedNameServer;
 use mqcontainer_protocol::command::Command;
 
 use super::archive::GroupArchive;
@@ -42,8 +45,9 @@ pub use coverage::Coverage;
 pub use member::{
     Member, Reply, RunningBroker, SEGMENT_BYTES, address, broker_config, config_with_small_files, parse_config,
 };
+pub use network::Link;
 use network::Network;
-pub use process::{Process, ProcessRef, START_MILLIS};
+pub use process::{Process, ProcessRef, Role, START_MILLIS, connection_id};
 pub use replication::LONE_CONFIRM_OFFSETS;
 pub use script::{AnyCluster, ResponseSlot, StoreDir, assert_script_catches, assert_seeds_catch};
 
@@ -81,7 +85,7 @@ pub trait Mode: Sized + 'static {
     /// Describes the state of the cluster for a failure message.
     fn describe(cluster: &Cluster<Self>) -> String;
 
-    /// Starts a *server*, which is a process that is no broker.
+    /// Starts a *server*, which is a process with the role of a Controller.
     fn start_server(_: &mut Cluster<Self>, process: usize) {
         unreachable!("process {process} is no server");
     }
@@ -146,6 +150,8 @@ pub struct Cluster<M: Mode> {
     pub processes: Vec<Process<M>>,
     pub members: Vec<Member<M>>,
     pub network: Network<M>,
+    /// The NameServers by process. Only the runs of `routed/` have any.
+    name_servers: BTreeMap<usize, SimulatedNameServer>,
     /// Chooses the scheduled faults and restarts. It is separate, so that an extra message or job does not shift them.
     pub fault_rng: SeededRng,
     /// Chooses the delays and failures of single messages, turns and disk jobs.
@@ -184,6 +190,7 @@ impl<M: Mode> Cluster<M> {
             processes: Vec::new(),
             members: Vec::new(),
             network: Network::default(),
+            name_servers: BTreeMap::new(),
             fault_rng: SeededRng::new(rng.next()),
             io_rng: SeededRng::new(rng.next()),
             load_rng: SeededRng::new(rng.next()),

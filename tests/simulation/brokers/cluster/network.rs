@@ -1,16 +1,23 @@
 //! The network between hosts. Like TCP, it delivers in order, and a partition holds messages back until it heals.
 //! Requests and responses may also be lost or overtaken, as when a connection breaks and is reopened.
+//!
+//! Every message between two processes passes `carries`, which records its kind of link. `routed/` cuts what is recorded,
+//! so a new kind needs no new fault.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use mqcontainer_protocol::codes::response;
 use mqcontainer_protocol::command::Command;
 
-use super::{Callback, Cluster, Kind, Mode, ProcessRef, Reply};
+use super::{Callback, Cluster, Kind, Mode, ProcessRef, Reply, Role};
 
 /// The maximum delay of a request or response that is overtaken.
 const LATE_MILLIS_MAX: u64 = 2_500;
+
+/// A kind of link in one direction: the roles of the sender and of the recipient.
+pub type Link = (Role, Role);
 
 /// One direction of a connection between two processes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,18 +41,28 @@ pub struct Network<M: Mode> {
     /// The replication links that have lost their messages in flight.
     pub(super) severed_links: BTreeSet<Option<u64>>,
     last_arrival: BTreeMap<Channel, i64>,
+    /// The kinds of links that have been used, and whether a cut has stopped a message on each.
+    pub links: BTreeMap<Link, bool>,
+    /// The codes of the requests that have succeeded, but whose response a cut has stopped.
+    pub unanswered_successes: BTreeSet<i32>,
 }
 
 impl<M: Mode> Default for Network<M> {
     fn default() -> Network<M> {
         let (partitions, undialable, extra_latency, severed_links, last_arrival) = Default::default();
-        Network { partitions, undialable, extra_latency, severed_links, last_arrival }
+        let (links, unanswered_successes) = Default::default();
+        Network { partitions, undialable, extra_latency, severed_links, last_arrival, links, unanswered_successes }
     }
 }
 
 impl<M: Mode> Network<M> {
     pub fn has_partition(&self) -> bool {
         !self.partitions.is_empty()
+    }
+
+    /// Drops the requests and responses that the partitions hold back, as when their connections are given up.
+    pub fn lose_held_calls(&mut self) {
+        self.partitions.values_mut().for_each(|held| held.retain(|(channel, _)| channel.link.is_some()));
     }
 }
 
@@ -96,6 +113,13 @@ impl<M: Mode> Cluster<M> {
         self.network.partitions.contains_key(&self.hosts(from, to))
     }
 
+    /// Records that one process sends a message to another, and returns whether it gets through now.
+    pub fn carries(&mut self, from: usize, to: usize) -> bool {
+        let is_blocked = self.is_blocked(from, to);
+        *self.network.links.entry((self.processes[from].role, self.processes[to].role)).or_default() |= is_blocked;
+        !is_blocked
+    }
+
     /// Returns whether `from` can open a connection to the host of `to`.
     pub fn can_connect(&self, from: usize, to: usize) -> bool {
         self.can_dial(from, to) && !self.is_blocked(from, to) && !self.is_blocked(to, from)
@@ -129,8 +153,8 @@ impl<M: Mode> Cluster<M> {
     /// Sends a message, which is `arrival`, after all earlier ones of its channel.
     pub(super) fn transmit(&mut self, channel: Channel, arrival: Callback<M>) {
         let hosts = self.hosts(channel.from, channel.to);
-        if let Some(held) = self.network.partitions.get_mut(&hosts) {
-            return held.push((channel, arrival));
+        if !self.carries(channel.from, channel.to) {
+            return self.network.partitions.entry(hosts).or_default().push((channel, arrival));
         }
         let extra = channel.link.and(self.network.extra_latency.get(&(channel.from, channel.to)).copied());
         let latency = if hosts.0 == hosts.1 { 0 } else { self.draw(self.conditions.message) };
@@ -157,9 +181,11 @@ impl<M: Mode> Cluster<M> {
 
     fn send_request_to(&mut self, from: usize, to: usize, command: Command, reply: Reply<M>) {
         let caller = self.process_ref(from);
-        self.send_unreliably(from, self.process_ref(to), move |cluster| match to < cluster.members.len() {
-            true => cluster.request_with_reply(to, command, reply),
-            false => M::request_server(cluster, caller, to, command, reply),
+        self.send_unreliably(from, self.process_ref(to), move |cluster| match cluster.processes[to].role {
+            Role::Broker => cluster.request_with_reply(to, command, reply),
+            Role::Controller => M::request_server(cluster, caller, to, command, reply),
+            Role::NameServer => cluster.request_name_server(caller, to, &command, reply),
+            Role::Client => unreachable!("a client has no port"),
         });
     }
 
@@ -191,7 +217,11 @@ impl<M: Mode> Cluster<M> {
         let is_refused = to.is_none() && !self.strikes(self.conditions.lost_or_late_percent);
         self.schedule_in(from, if is_refused { 2 } else { timeout_millis }, move |cluster| fail(cluster, None));
         let Some(to) = to else { return };
+        let code = command.code;
         let reply = move |cluster: &mut Self, response: Option<Command>| {
+            if cluster.is_blocked(to, from) && response.as_ref().is_some_and(|it| it.code == response::SUCCESS) {
+                cluster.network.unanswered_successes.insert(code);
+            }
             if !cluster.processes[to].is_powered_off {
                 cluster.send_unreliably(to, caller, move |cluster| finish(cluster, response));
             }

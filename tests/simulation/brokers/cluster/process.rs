@@ -13,7 +13,21 @@ const TICK_MILLIS: i64 = 1_000;
 /// The index of a process, and one of its incarnations.
 pub type ProcessRef = (usize, u64);
 
+/// Returns the id of the connection from this incarnation to a Controller or a NameServer.
+pub fn connection_id((process, incarnation): ProcessRef) -> u64 {
+    incarnation << 8 | process as u64
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    Broker,
+    Controller,
+    NameServer,
+    Client,
+}
+
 pub struct Process<M: Mode> {
+    pub role: Role,
     /// The machine that runs the process. Partitions separate hosts.
     pub host: usize,
     /// The address on which its latest incarnation has served requests.
@@ -39,8 +53,9 @@ pub struct Process<M: Mode> {
 }
 
 impl<M: Mode> Process<M> {
-    pub fn new(host: usize, address: String, clock_rate: i64) -> Process<M> {
+    pub fn new(role: Role, host: usize, address: String, clock_rate: i64) -> Process<M> {
         Process {
+            role,
             host,
             address,
             incarnation: 0,
@@ -73,6 +88,18 @@ impl<M: Mode> Process<M> {
 }
 
 impl<M: Mode> Cluster<M> {
+    /// Adds a running process on a host of its own, which takes no turns and must not crash.
+    pub fn add_process(&mut self, role: Role) -> usize {
+        let host = self.processes.iter().map(|process| process.host + 1).max().unwrap_or(0);
+        let process = Process::new(role, host, format!("127.0.0.1:{}", 9_000 + host), 1_000);
+        self.processes.push(Process { incarnation: 1, is_up: true, ..process });
+        self.processes.len() - 1
+    }
+
+    pub fn processes_with(&self, role: Role) -> Vec<usize> {
+        (0..self.processes.len()).filter(|process| self.processes[*process].role == role).collect()
+    }
+
     pub fn process_ref(&self, process: usize) -> ProcessRef {
         (process, self.processes[process].incarnation)
     }

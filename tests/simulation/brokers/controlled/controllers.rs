@@ -5,7 +5,7 @@ use mqcontainer_controller::{Input, Machine, Output, ProbeId};
 use mqcontainer_protocol::command::Command;
 
 use super::{Bug, Controlled, Scenario, World};
-use crate::brokers::cluster::{self, ProcessRef, parse_config};
+use crate::brokers::cluster::{self, ProcessRef, Role, connection_id, parse_config};
 
 type Reply = cluster::Reply<Controlled>;
 
@@ -20,11 +20,6 @@ pub struct Controller {
 
 pub fn address(index: usize) -> String {
     format!("127.0.0.1:{}", 9_800 + index)
-}
-
-/// Returns the id of the connection from this incarnation to a Controller.
-fn connection_id((process, incarnation): ProcessRef) -> u64 {
-    incarnation << 8 | process as u64
 }
 
 impl Controller {
@@ -76,7 +71,8 @@ impl World {
     /// Notifies the Controllers that the connections of `process` have closed.
     pub fn close_controller_connections(&mut self, process: usize) {
         let connection = connection_id(self.process_ref(process));
-        for controller in (self.members.len()..self.processes.len()).filter(|controller| *controller != process) {
+        for controller in self.processes_with(Role::Controller).into_iter().filter(|controller| *controller != process)
+        {
             self.send_in_order(process, self.process_ref(controller), move |world| {
                 world.push_controller_input(controller, Input::Closed { connection })
             });

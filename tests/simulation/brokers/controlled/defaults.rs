@@ -30,3 +30,5 @@ fn default_seeds_under_controllers() {
 fn verdict_seeds_under_controllers() {
     verdict::run_seeds(|seed| with_defaults(new_world(seed), topology));
 }
+
+crate::brokers::routed::tests!(routed, |seed| with_defaults(new_world(seed), topology));

@@ -33,7 +33,7 @@ use mqcontainer_protocol::command::Command;
 use mqcontainer_replication::LinkEvent;
 
 use crate::brokers::bugs::Bug;
-use crate::brokers::cluster::{self, Cluster, Mode, Process, ProcessRef, Reply};
+use crate::brokers::cluster::{self, Cluster, Mode, Process, ProcessRef, Reply, Role};
 use crate::brokers::turn_effects::TurnEffects;
 use crate::disk::{Crash, SimDisk};
 use crate::support::rng::SeededRng;
@@ -80,6 +80,7 @@ impl World {
         let first_host = if shares_hosts { 0 } else { world.members.len() };
         for index in 0..world.mode.controllers.len() {
             world.processes.push(Process::new(
+                Role::Controller,
                 first_host + index,
                 controllers::address(index),
                 rng.between(970, 1_031),

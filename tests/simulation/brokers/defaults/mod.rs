@@ -32,7 +32,7 @@ const SEEDS: u64 = 40;
 const FAULTS_MILLIS: i64 = 90_000;
 /// The longest time for which a host stays down. It exceeds the timeouts after which a replica might be given up.
 const OUTAGE_MILLIS_MAX: u64 = 60_000;
-const QUEUES: i32 = 2;
+pub(super) const QUEUES: i32 = 2;
 
 const SITUATIONS: [&str; 8] = [
     "power failures",
@@ -50,7 +50,7 @@ pub(super) struct Acknowledged {
     at: i64,
     queue: QueueId,
     offset: QueueOffset,
-    body: Bytes,
+    pub(super) body: Bytes,
 }
 
 pub(super) type Ledger = Rc<RefCell<Vec<Acknowledged>>>;
@@ -148,6 +148,15 @@ fn produce<M: Mode>(cluster: &mut Cluster<M>, ledger: Ledger) {
 }
 
 pub(super) fn send<M: Mode>(cluster: &mut Cluster<M>, master: usize, ledger: Ledger) {
+    let (command, on_response) = new_send(cluster, ledger);
+    cluster.request(master, command, move |cluster, reply| on_response(cluster.now, &reply));
+}
+
+/// Returns a send, and the function that enters it in the ledger, given the time and its response.
+pub(super) fn new_send<M: Mode>(
+    cluster: &mut Cluster<M>,
+    ledger: Ledger,
+) -> (Command, impl FnOnce(i64, &Command) + use<M>) {
     let max_padding = if cluster.load_rng.percent(10) { 2_000 } else { 200 };
     let body = Bytes::from(format!("{}:{}", cluster.next_id(), "x".repeat(cluster.load_rng.index(max_padding))));
     let mut command = Command { code: request::SEND_MESSAGE_V2, body: body.clone().into(), ..Command::default() };
@@ -161,12 +170,12 @@ pub(super) fn send<M: Mode>(cluster: &mut Cluster<M>, master: usize, ledger: Led
         ..SendRequest::default()
     }
     .encode_v2(&mut command.ext);
-    cluster.request(master, command, move |cluster, reply| {
+    (command, move |at: i64, reply: &Command| {
         if reply.code == response::SUCCESS {
             let SendResponse { queue_id: queue, queue_offset: offset, .. } = SendResponse::decode(&reply.ext).unwrap();
-            ledger.borrow_mut().push(Acknowledged { at: cluster.now, queue, offset, body });
+            ledger.borrow_mut().push(Acknowledged { at, queue, offset, body });
         }
-    });
+    })
 }
 
 fn inject_faults<M: Mode>(cluster: &mut Cluster<M>) {

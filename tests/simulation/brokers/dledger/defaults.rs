@@ -27,3 +27,5 @@ fn default_seeds_of_a_dledger_group() {
 fn verdict_seeds_of_a_dledger_group() {
     verdict::run_seeds(|seed| with_defaults(new_world(seed), topology));
 }
+
+crate::brokers::routed::tests!(routed, |seed| with_defaults(new_world(seed), topology));

@@ -38,7 +38,7 @@ impl World {
                 self.schedule(latency, move |world| world.crash(from, Crash::Process));
             }
         }
-        if to >= self.members.len() || self.drops_raft_messages(from, to) {
+        if to >= self.members.len() || !self.carries(from, to) || self.mode.raft_blocked.contains(&(from, to)) {
             self.coverage.record("Raft messages lost");
             return Ok(());
         }

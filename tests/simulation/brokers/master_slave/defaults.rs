@@ -31,3 +31,15 @@ fn default_seeds_of_a_master_and_its_slave() {
 fn verdict_seeds_of_a_master_and_its_slave() {
     verdict::run_seeds(|seed| with_defaults(new_world(seed), topology));
 }
+
+crate::brokers::routed::tests!(routed, |seed| with_defaults(new_world(seed), topology));
+
+/// Only such brokers send heartbeats to the NameServers, and ask them for the members of their group.
+fn acting_master_topology(world: &World, member: usize) -> String {
+    format!("{}\nenableSlaveActingMaster = true", topology(world, member))
+}
+
+crate::brokers::routed::tests!(routed_with_acting_master, |seed| with_defaults(
+    new_world(seed),
+    acting_master_topology
+));

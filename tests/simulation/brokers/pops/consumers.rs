@@ -220,7 +220,7 @@ impl Consumers {
         if self.bug == Some(PopBug::RespondBeforeDurable) {
             self.on_acked(&delivery, now);
         }
-        (command_with_handle(request::ACK_MESSAGE, &delivery), RequestPurpose::Ack(delivery))
+        (command_with_handle(request::ACK_MESSAGE, delivery.topic, &delivery.handle), RequestPurpose::Ack(delivery))
     }
 
     fn change_invisible_time(&mut self, delivery: Delivery, now: Millis) -> (Command, RequestPurpose) {
@@ -234,7 +234,8 @@ impl Consumers {
         // With the injected bug, send a read-only request that also succeeds.
         let mut change = command_with_handle(
             if is_no_op { request::POLLING_INFO } else { request::CHANGE_MESSAGE_INVISIBLETIME },
-            &delivery,
+            delivery.topic,
+            &delivery.handle,
         );
         change.ext.set("invisibleTime", millis);
         (change, RequestPurpose::ChangeInvisibleTime(delivery, until))
@@ -359,7 +360,7 @@ impl Consumers {
 }
 
 /// Builds a request that identifies a delivery by its receipt handle.
-fn command_with_handle(code: i32, Delivery { topic, handle, .. }: &Delivery) -> Command {
+pub fn command_with_handle(code: i32, topic: &str, handle: &str) -> Command {
     let Handle { source, queue, offset, .. } = Handle::parse(handle).unwrap();
     let topic = source.topic(topic, "poppers");
     command(
@@ -369,7 +370,7 @@ fn command_with_handle(code: i32, Delivery { topic, handle, .. }: &Delivery) -> 
             ("topic", &topic),
             ("queueId", &queue),
             ("offset", &offset),
-            ("extraInfo", handle),
+            ("extraInfo", &handle),
         ],
     )
 }
