@@ -16,7 +16,7 @@ use mqcontainer_protocol::ids::{QueueId, QueueOffset};
 use mqcontainer_protocol::record::{BodyCrc, RecordView};
 use mqcontainer_protocol::{lmq, topic_name};
 use mqcontainer_remoting::ConnectionId;
-use mqcontainer_store::{ReadError, ReadMode, ReadRequest, ScanLimit, View};
+use mqcontainer_store::{QueueScan, ReadError, ReadMode, ReadRequest, ScanLimit, View};
 
 use super::inflight::{CheckpointId, GroupQueue, Lease};
 use super::long_poll::Poll;
@@ -526,7 +526,7 @@ pub(super) fn read_in_flight_message(
 ) -> Result<Option<Bytes>, ReadError> {
     let read = |topic, id, offset| {
         let scanned = view.scan_queue(topic, id, offset, ScanLimit { messages: 1, bytes: 1 }, read_mode)?;
-        Ok(scanned.entries.into_iter().find(|entry| entry.offset == offset).and_then(|entry| entry.record))
+        record_at(scanned, offset, view.queue_range(topic, id).max)
     };
     let topic = &queue.topic_group.topic;
     let original = read(topic, queue.id, lease.offset);
@@ -541,5 +541,29 @@ pub(super) fn read_in_flight_message(
         // These reads do not wait for the archive, so without the copy its file could never be released.
         Err(error) if view.is_archived(topic, queue.id, lease.offset) => read_copy()?.map(Some).ok_or(error),
         original => original,
+    }
+}
+
+/// Returns the record that a scan from `offset` has found in a queue that ends at `max`. An acting master may truncate
+/// its log during the scan, which then makes no progress. That does not show that the message is gone.
+fn record_at(scanned: QueueScan, offset: QueueOffset, max: QueueOffset) -> Result<Option<Bytes>, ReadError> {
+    if scanned.next <= offset && offset < max {
+        return Err(ReadError::WouldBlock);
+    }
+    Ok(scanned.entries.into_iter().find(|entry| entry.offset == offset).and_then(|entry| entry.record))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interrupted_scan_does_not_report_a_message_as_lost() {
+        let read = |next: i64, max: i64| {
+            record_at(QueueScan { entries: Vec::new(), next: QueueOffset(next) }, QueueOffset(5), QueueOffset(max))
+        };
+        assert!(matches!(read(5, 9), Err(ReadError::WouldBlock)));
+        assert!(matches!(read(9, 9), Ok(None)), "the message has expired");
+        assert!(matches!(read(5, 5), Ok(None)), "the message was truncated");
     }
 }
