@@ -141,6 +141,12 @@ impl Checkpoint {
         }
     }
 
+    /// Returns whether Java may have written the checkpoint. One that recovery has lowered looks the same.
+    #[must_use]
+    pub fn may_be_from_java(&self) -> bool {
+        self.extension.is_none() && *self != Checkpoint::default()
+    }
+
     pub(crate) fn max_offset_sum(&self) -> Option<i64> {
         self.extension?.max_offset_sum
     }

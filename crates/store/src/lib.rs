@@ -153,7 +153,7 @@ pub use read::queue_scan::{QueueScan, ScanEntry, ScanLimit};
 pub use read_mode::ReadMode;
 pub use record::checksum::{Checksum, verify as verify_checksum};
 pub use record::corruption::{filler_record, next_candidate};
-pub use recovery::{Phase, Progress};
+pub use recovery::{JavaTables, Phase, Progress};
 pub use recovery::{ShortLog, check_log_not_missing};
 pub use repair::compare::Compared;
 pub use replica::quarantine::QuarantineKind;

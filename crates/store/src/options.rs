@@ -10,6 +10,7 @@ use parking_lot::RwLock;
 
 use super::archive_cache::ArchiveCache;
 use super::files::owner::StoreOwner;
+use super::recovery::JavaTables;
 
 /// The physical memory size assumed if the caller does not supply one.
 const DEFAULT_PHYSICAL_MEMORY_BYTES: u64 = 4 << 30;
@@ -54,6 +55,8 @@ pub struct Options {
     /// The position below which Java may have written the log. Java deletes a topic without writing a record, so there a
     /// queue may start again at offset 0 without notice.
     pub java_history_end: PhysicalOffset,
+    /// The owner's tables, if Java may have been the last to use the store. Without them, Java's queues are trusted.
+    pub java_tables: Option<Arc<JavaTables>>,
     /// A random number by which the store shortens its intervals between index writes and between checkpoints. Brokers
     /// that start together would otherwise all do this work at the same instant.
     pub jitter: u8,
@@ -100,6 +103,7 @@ impl Options {
             drops_unarchived_on_full_disk: false,
             has_replicas: false,
             java_history_end: PhysicalOffset(i64::MAX),
+            java_tables: None,
             jitter: 0,
         }
     }

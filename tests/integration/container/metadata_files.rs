@@ -50,6 +50,34 @@ async fn has_metadata(peer: &TestClient, broker: &str, number: usize) -> [bool; 
     present
 }
 
+#[apply(simulated_test!)]
+async fn after_java_a_consumer_offset_shows_that_a_missing_queue_was_lost() -> TestResult<()> {
+    const JAVA_FIELDS_BYTES: usize = 48;
+    let port = free_port();
+    let (table, broker) = (broker_table("a", port), format!("127.0.0.1:{port}"));
+    let (running, peer) = (TestContainer::start(&table).await?, TestClient::new());
+    create_metadata(&peer, &broker, 1).await?;
+    peer.send(&broker, "unread", "m").await?;
+    peer.send(&broker, "intact", "m").await?;
+    let dir = running.stop().await;
+    let store = dir.path().join("a");
+    let mut checkpoint = fs::read(store.join("checkpoint"))?;
+    checkpoint[JAVA_FIELDS_BYTES..].fill(0);
+    fs::write(store.join("checkpoint"), checkpoint)?;
+    fs::remove_dir_all(store.join("consumequeue/t1"))?;
+    fs::remove_dir_all(store.join("consumequeue/unread"))?;
+
+    let (running, peer) = (TestContainer::start_in(dir, &table, |env| env).await?, TestClient::new());
+    for (topic, queue, min) in [("t1", "1", "0"), ("unread", "0", "1")] {
+        for (code, expected) in [(request::GET_MIN_OFFSET, min), (request::GET_MAX_OFFSET, "1")] {
+            let response = peer.call(&broker, command(code, &[("topic", topic), ("queueId", queue)])).await?;
+            assert_eq!(response.ext.get("offset"), Some(expected), "{topic} {code}");
+        }
+    }
+    running.stop().await;
+    Ok(())
+}
+
 const FILES: [&str; 3] = ["topics.json", "subscriptionGroup.json", "consumerOffset.json"];
 
 /// The store of a stopped broker that has two topics, two groups and two consumer offsets.

@@ -3,6 +3,7 @@
 //!
 //! `SIM_SEED=n cargo test --test simulation store::seeds` repeats one seed. `SIM_SEEDS=n` runs n seeds.
 
+mod after_java;
 pub mod archive;
 mod clock;
 mod copy_seeds;

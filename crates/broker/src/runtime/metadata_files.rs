@@ -22,14 +22,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mqcontainer_auth::possible_group_topic_pairs;
-use mqcontainer_config::StoreOptions;
+use mqcontainer_config::{Broker, StoreOptions};
 use mqcontainer_env::{Disk, decode_exact_text};
 use mqcontainer_protocol::body::topic::TopicConfig;
 use mqcontainer_protocol::ids::{Millis, QueueId, QueueOffset};
 use mqcontainer_protocol::json::JsonError;
 use mqcontainer_protocol::sys_flag::perm;
 use mqcontainer_protocol::topic_name;
-use mqcontainer_store::ReadMode;
+use mqcontainer_store::{Checkpoint, JavaTables, ReadMode};
 
 use crate::basics::context::BrokerContext;
 use crate::engine::core::{Core, LoadedMetadata};
@@ -101,6 +101,37 @@ pub(crate) fn load(disk: &dyn Disk, store: &StoreOptions) -> Result<(LoadedMetad
         ..LoadedMetadata::default()
     };
     Ok((loaded, unusable))
+}
+
+/// Returns what recovery needs to tell lost queues from deleted topics, if Java may have been the last to use the store.
+///
+/// # Errors
+/// As [`load`].
+pub(crate) fn load_java_tables(
+    disk: &dyn Disk,
+    config: &Broker,
+    now: Millis,
+) -> Result<Option<JavaTables>, StartError> {
+    if !Checkpoint::load(disk, &config.store.checkpoint())?.may_be_from_java() {
+        return Ok(None);
+    }
+    let (dir, offsets_file) = (config.store.config_dir(), MetadataFile::offsets(&config.store));
+    let (mut tables, mut unusable) = (JavaTables::default(), Vec::new());
+    let topics = load_file(disk, &dir, MetadataFile::Topics, &mut unusable)?;
+    if unusable.is_empty() {
+        let topics = Topics::load(topics.as_deref(), config, now)
+            .map_err(|error| unreadable_error(&dir, MetadataFile::Topics, &error))?;
+        tables.topics = Some(topics.iter().map(|(name, _)| Arc::clone(name)).collect());
+    }
+    if let Some(content) = load_file(disk, &dir, offsets_file, &mut unusable)? {
+        let offsets =
+            ConsumerOffsets::from_json(&content).map_err(|error| unreadable_error(&dir, offsets_file, &error))?;
+        for (key, queues) in offsets.iter() {
+            let consumed = queues.iter().filter(|(_, offset)| offset.0 > 0);
+            tables.consumed_queues.extend(consumed.map(|(queue, _)| (Arc::clone(&key.topic), *queue)));
+        }
+    }
+    Ok(Some(tables))
 }
 
 fn load_file(

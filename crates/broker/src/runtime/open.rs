@@ -145,6 +145,7 @@ fn try_open(
         commit_offset_source,
         owner: Some((store_owner, seed)),
         archive,
+        java_tables: metadata_files::load_java_tables(disk, config, now.wall)?.map(Arc::new),
         has_replicas: config.uses_elections() || is_slave || has_slaves,
         ..store_options(config, disk, seed)
     };

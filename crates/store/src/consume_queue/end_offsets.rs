@@ -175,6 +175,13 @@ impl QueueTable {
         }
     }
 
+    /// Makes one queue continue at `end`, unless it has local data.
+    pub(crate) fn add_reported_end(&self, topic: &str, queue: QueueId, end: i64) {
+        self.get_or_create(topic, queue, || topic.into()).set_reported_end(end);
+        self.ends_file.is_used.store(true, Ordering::Release);
+        self.ends_file.mark_dirty();
+    }
+
     /// Replaces the reported ends with those of `reported`.
     pub(crate) fn set_reported_ends(&self, reported: &QueueEnds) {
         let end_of = |topic: &str, queue| reported.ends.get(topic).and_then(|ends| ends.get(&queue)).copied();

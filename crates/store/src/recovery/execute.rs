@@ -171,7 +171,7 @@ pub(crate) fn execute(
     log.damage.load(disk, &options.store.lost_messages())?;
     log.damage.remove_within(PhysicalOffset(0)..log.start());
     // Java does not record its epochs, so only its checkpoint shows that it has used the store.
-    let is_from_java = disk_state.checkpoint.extension.is_none() && disk_state.checkpoint != Checkpoint::default();
+    let is_from_java = disk_state.checkpoint.may_be_from_java();
     log.set_java_history_end(if is_from_java { PhysicalOffset(i64::MAX) } else { options.java_history_end });
     let plan = plan::plan(disk_state);
     let (end, newest_time) = if plan.is_log_empty { recovery.start_empty()? } else { recovery.run(plan)? };
@@ -307,7 +307,7 @@ impl Recovery<'_> {
     }
 
     /// Returns whether the loaded queues seem complete: the sum of their max offsets equals the sum that the checkpoint
-    /// recorded. Java records neither that nor its deletions, so after Java only the loss of all queues is noticed.
+    /// recorded. Java records no sum, so `after_java` has checked its queues, unless all of them are lost.
     fn are_queues_complete(&self, plan: &Plan) -> bool {
         match plan.expected_offset_sum {
             Some(expected) => {

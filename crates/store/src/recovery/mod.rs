@@ -1,7 +1,7 @@
 //! Store startup and crash recovery (Java: `DefaultMessageStore.load`, `CommitLog.recoverNormally`,
 //! `recoverAbnormally`).
 //!
-//! 1. `scan` inspects the files and the checkpoint.
+//! 1. `scan` inspects the files and the checkpoint. After Java, `after_java` looks for lost queues.
 //! 2. `plan` chooses the position from which the commit log is replayed.
 //! 3. `execute` loads the queues below that position, then replays and dispatches the log from there. If the queues
 //!    turn out to be incomplete, recovery returns to step 2.
@@ -17,6 +17,7 @@
 //! - The checkpoint is lowered before any data is removed, so that after a crash it does not claim removed data.
 //! - Evidence of a loss is erased only after the loss is saved elsewhere. If that fails, the store does not open.
 
+pub(super) mod after_java;
 mod damaged_queues;
 pub(super) mod execute;
 mod missing_log;
@@ -37,6 +38,7 @@ use super::options::Options;
 use crate::disk_space::reserve::replace_using_reserve;
 use crate::files::faults::read_if_exists;
 
+pub use after_java::JavaTables;
 pub use missing_log::check_log_not_missing;
 pub use short_log::ShortLog;
 

@@ -34,6 +34,8 @@ pub(crate) struct DiskState {
     pub(super) max_position_in_queues: Option<PhysicalOffset>,
     /// Whether the consume queue directory has at least one topic directory.
     pub(super) has_queues: bool,
+    /// Whether `after_java` has found live messages that are in no queue.
+    pub(crate) has_lost_queues: bool,
     /// Whether light message queues are enabled, and the checkpoint says that they may be incomplete.
     pub(super) lacks_light_queues: bool,
 }
@@ -78,7 +80,7 @@ pub(super) fn plan(disk_state: &DiskState) -> Plan {
     if disk_state.log_start == disk_state.files_end {
         return Plan { is_log_empty: true, ..plan_from(disk_state.log_start) };
     }
-    if !disk_state.has_queues || disk_state.lacks_light_queues {
+    if !disk_state.has_queues || disk_state.has_lost_queues || disk_state.lacks_light_queues {
         return plan_from(disk_state.log_start);
     }
     match (disk_state.at_checkpoint, disk_state.checkpoint.extension) {
@@ -157,6 +159,7 @@ mod tests {
             segment_times: vec![(100, Some(Millis(40))), (200, Some(Millis(50))), (300, Some(Millis(51)))],
             max_position_in_queues: None,
             has_queues: true,
+            has_lost_queues: false,
             lacks_light_queues: false,
         }
     }

@@ -44,6 +44,7 @@ pub(crate) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<Dis
         segment_times: Vec::new(),
         max_position_in_queues: None,
         has_queues: !queues.is_empty(),
+        has_lost_queues: false,
         lacks_light_queues: store.multi_dispatch && checkpoint.lacks_light_queues,
         checkpoint,
     };
@@ -51,7 +52,8 @@ pub(crate) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<Dis
     if position.0 > 0 && disk_state.is_within_log_files(position) {
         disk_state.at_checkpoint = classify_data_at_checkpoint(options, disk, position)?;
     } else if !disk_state.crashed && disk_state.has_queues {
-        disk_state.max_position_in_queues = max_position_in_queues(options, shared_disk, disk_state.log_start)?;
+        disk_state.max_position_in_queues =
+            load_separate_queues(options, shared_disk, disk_state.log_start)?.max_physical_offset()?;
     } else {
         for segment_start in segment_starts {
             let header = read_header(options, disk, PhysicalOffset(segment_start))?;
@@ -93,19 +95,19 @@ fn list_segment_starts(options: &Options, disk: &dyn Disk) -> Result<Vec<i64>, E
     Ok(segment_starts)
 }
 
-/// Returns the highest log position in any consume queue.
-fn max_position_in_queues(
+/// Loads the queues with all their entries, into a table that shares nothing with the store's.
+pub(super) fn load_separate_queues(
     options: &Options,
     disk: &Arc<dyn Disk>,
     log_start: i64,
-) -> Result<Option<PhysicalOffset>, Error> {
+) -> Result<QueueTable, Error> {
     let store = &options.store;
     let files = Arc::new(OpenFiles::new(Arc::clone(disk), options.open_files_max));
     let ends_file = QueueEndsFile::new(store.queue_ends());
     let queues = QueueTable::new(files, store.consume_queue(), store.consume_queue_file_bytes, ends_file);
     let range = PhysicalOffset(log_start)..PhysicalOffset(i64::MAX);
     queues.load(disk.as_ref(), &range, LmqFileSearch::ListAll)?;
-    queues.max_physical_offset()
+    Ok(queues)
 }
 
 /// Determines whether a record or an end-of-file blank starts at the checkpoint's position.

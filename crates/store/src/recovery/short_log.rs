@@ -49,7 +49,7 @@ impl ShortLog {
         let abort = read_if_exists(disk, &store.abort())?;
         // A checkpoint that recovery has lowered looks like Java's, but only mqcontainer writes a boot id.
         let has_boot_id = abort.as_ref().is_some_and(|content| content.contains(&b'\n'));
-        let is_from_java = !has_boot_id && checkpoint.extension.is_none() && checkpoint != Checkpoint::default();
+        let is_from_java = !has_boot_id && checkpoint.may_be_from_java();
         let mut durable_end = checkpoint.queues_flushed_up_to;
         if !is_from_java {
             durable_end = durable_end.max(durable_offset::load(disk, &durable_offset::path(store))?);

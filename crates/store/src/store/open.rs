@@ -30,7 +30,7 @@ use crate::options::Options;
 use crate::recovery::execute::{RecoveredStore, RecoveryTarget, execute};
 use crate::recovery::scan::scan;
 use crate::recovery::tables::{load_floors, load_tombstones};
-use crate::recovery::{Phase, Progress, check_log_not_missing, lock_store, write_abort_file};
+use crate::recovery::{Phase, Progress, after_java, check_log_not_missing, lock_store, write_abort_file};
 use crate::replica::quarantine::{
     quarantine_store_if_requested, remove_incomplete_quarantine, report_earlier_quarantines,
 };
@@ -129,7 +129,7 @@ impl Store {
             check_and_record_owner(disk.as_ref(), store_options, owner, *new_copy_id)?;
         }
         let device = disk.device(&store_options.commit_log).map_err(Error::io("inspect", &store_options.commit_log))?;
-        let disk_state = scan(options, disk)?;
+        let mut disk_state = scan(options, disk)?;
         let shared =
             Arc::new(Shared::new(options.clone(), Arc::clone(disk), disk_state.log_start, disk_state.files_end)?);
         let Shared { log, queues, index, deleted_topics, .. } = &*shared;
@@ -140,7 +140,10 @@ impl Store {
             write_abort_file(options, disk.as_ref(), uses_checksums)?;
         }
         let target = RecoveryTarget { options, log, queues, index, deleted_topics, losses: &shared.losses };
+        let java_queues = after_java::check(&target, disk, &disk_state, progress)?;
+        disk_state.has_lost_queues = java_queues.has_lost_queues;
         let recovered = execute(target, disk.as_ref(), &disk_state, progress, now.wall)?;
+        java_queues.save_ends(queues, disk.as_ref())?;
         shared.checksummed_file.truncate(log, disk.as_ref(), recovered.end, &recovered.checkpoint)?;
         invalidate_timer_log_if_stale(store_options, queues, disk.as_ref(), recovered.end)?;
         report_earlier_quarantines(disk, &store_options.root, &shared.losses);
