@@ -136,6 +136,35 @@ async fn deafen_host() -> TestResult<()> {
 }
 
 #[test]
+fn a_rebalance_names_the_failed_link_instead_of_waiting_for_it() -> TestResult<()> {
+    run_isolated(|| tokio::runtime::Runtime::new()?.block_on(rebalance_over_failed_link()))
+}
+
+async fn rebalance_over_failed_link() -> TestResult<()> {
+    let (network, [b, c]) = (Network::create(0, 3)?, [2, 3].map(network::Host));
+    let mut cluster = Cluster::builder(Mode::Dledger).brokers(&["x", "y"]).build();
+    cluster.edit("container.masters.rebalance_delay = 0");
+    cluster.move_into(&network);
+    cluster.start();
+    cluster.await_health(6);
+    let shell = cluster.shell();
+    for name in ["x", "y"] {
+        shell.json_when(&format!("broker elect {name} {} --yes", cluster.host("a").broker(name)), |_| true);
+    }
+
+    network.set_link(b, c, LinkCondition::BLOCKED);
+    // The first command starts before the hosts have noticed the cut.
+    for line in ["broker rebalance", "broker rebalance", "broker rebalance --dry-run"] {
+        let result = shell.run(line);
+        assert!(result.code != 0 && result.stderr.contains("cannot reach host"), "{line}: {result:#?}");
+    }
+
+    network.heal();
+    until("a master moves", async || shell.run("broker rebalance").code == 0).await;
+    Ok(())
+}
+
+#[test]
 fn a_failed_link_is_reported_and_avoided() -> TestResult<()> {
     run_isolated(|| tokio::runtime::Runtime::new()?.block_on(cut_links()))
 }

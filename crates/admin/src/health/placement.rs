@@ -103,7 +103,7 @@ impl BrokerReport {
     }
 
     /// `preferred` is the `preferredLeaderId` of the group.
-    fn replica(&self, mode: Mode, preferred: &[u32]) -> Replica {
+    fn replica(&self, mode: Mode, preferred: &[u32], failed_link: Option<String>) -> Replica {
         let fields = self.replica_fields();
         let member = self.members("dLegerSelfId").first().copied();
         let priority = match mode {
@@ -119,13 +119,15 @@ impl BrokerReport {
             replicas_needed: fields.replicas_needed.and_then(|needed| needed.try_into().ok()),
             peers: self.peers().unwrap_or_default(),
             priority: priority.unwrap_or(i32::MAX),
+            failed_link,
         }
     }
 }
 
 /// `reports` is sorted by broker name and id, so the master's values take precedence.
 fn groups(reports: &[BrokerReport]) -> Vec<Group> {
-    let has_failed_link = Links::of_reports(reports).has_failed_link();
+    let links = Links::of_reports(reports);
+    let has_failed_link = links.has_failed_link();
     let group = |reports: &[BrokerReport]| {
         let mode =
             reports.iter().map(BrokerReport::mode).find(|mode| *mode != Mode::MasterSlave).unwrap_or(Mode::MasterSlave);
@@ -133,10 +135,14 @@ fn groups(reports: &[BrokerReport]) -> Vec<Group> {
         let mut lists: BTreeSet<_> = lists.filter(|list| mode == Mode::Dledger && !list.is_empty()).collect();
         let preferred = lists.pop_first().unwrap_or_default();
         let needed = reports.iter().find_map(|report| report.replica_fields().replicas_needed);
+        let votes =
+            |report: &&BrokerReport| report.condition().is_some_and(|it| it.participation != Participation::Excluded);
+        let voters = Vec::from_iter(reports.iter().filter(votes).map(BrokerReport::host_label));
+        let failed_link = |to: &BrokerReport| links.obstacle_to_move(reports[0].host_label(), to.host_label(), &voters);
         Group {
             name: reports[0].broker.name.clone(),
             mode,
-            replicas: reports.iter().map(|report| report.replica(mode, &preferred)).collect(),
+            replicas: reports.iter().map(|report| report.replica(mode, &preferred, failed_link(report))).collect(),
             size: reports.iter().filter_map(BrokerReport::required_replicas).fold(reports.len(), usize::max),
             replicas_needed: needed.and_then(|needed| needed.try_into().ok()).unwrap_or(1),
             has_conflicting_preferences: !lists.is_empty(),

@@ -34,8 +34,7 @@ impl<'a> Links<'a> {
     pub(super) fn of_reports(reports: &'a [BrokerReport]) -> Links<'a> {
         let mut hosts = BTreeMap::new();
         for report in reports.iter().filter(|report| report.process.is_some()) {
-            let host = report.cluster_host.as_ref().map_or(report.broker.host(), |host| host.name.as_str());
-            hosts.insert(host, report.reachability.as_ref());
+            hosts.insert(report.host_label(), report.reachability.as_ref());
         }
         Links(hosts)
     }
@@ -56,8 +55,26 @@ impl<'a> Links<'a> {
         lost.any(|host| self.witness_of(host).is_some())
     }
 
+    /// Describes the failed link that keeps a master from moving from the host `from` to `to`. `voters` are the hosts of
+    /// the group. One that the master has lost already does not stand in the way.
+    pub(super) fn obstacle_to_move(&self, from: &str, to: &str, voters: &[&str]) -> Option<String> {
+        let describe = |one: &str, other: &str| {
+            let (host, lost) =
+                [(one, other), (other, one)].into_iter().find(|(host, lost)| self.has_lost(host, lost))?;
+            Some(format!("host {host} cannot reach host {lost}; check the network between them"))
+        };
+        voters.iter().filter(|voter| describe(from, voter).is_none()).find_map(|voter| describe(to, voter))
+    }
+
     fn is_linked_to_all(&self, host: &str) -> bool {
         self.0.keys().all(|other| !self.has_lost(host, other) && !self.has_lost(other, host))
+    }
+}
+
+impl BrokerReport {
+    /// Returns what the other hosts call the replica's host.
+    pub(super) fn host_label(&self) -> &str {
+        self.cluster_host.as_ref().map_or(self.broker.host(), |host| host.name.as_str())
     }
 }
 
@@ -335,6 +352,16 @@ mod tests {
         assert!(link.links().has_failed_link() && link.advice_for_lost_link("b").unwrap().starts_with("Host c "));
         let down = check(&["a", "c"], &[losing("a", &["b"]), losing("c", &["b"])]);
         assert!(!down.links().has_failed_link() && down.advice_for_lost_link("b").is_none());
+    }
+
+    #[test]
+    fn a_master_does_not_move_to_a_host_that_has_lost_one_of_its_followers() {
+        let is_blocked = |report: ReachabilityReport| {
+            check(&["a", "b", "c"], &[report]).links().obstacle_to_move("a", "b", &["a", "b", "c"]).is_some()
+        };
+        assert!(is_blocked(losing("a", &["b"])) && is_blocked(losing("c", &["b"])) && is_blocked(losing("b", &["c"])));
+        assert!(!is_blocked(losing("a", &["c"])) && !is_blocked(losing("c", &["a", "b"])));
+        assert!(!is_blocked(losing("b", &["other"])));
     }
 
     #[test]

@@ -62,6 +62,8 @@ pub struct Replica {
     pub peers: Vec<u32>,
     /// The configured preference as master. The smallest value is the best.
     pub priority: i32,
+    /// Describes the failed link because of which the master cannot move here.
+    pub failed_link: Option<String>,
 }
 
 impl Group {

@@ -22,7 +22,7 @@ impl Move<'_> {
             name: self.group.name.clone(),
             from: self.from.broker.address.clone(),
             to: self.to.broker.address.clone(),
-            error: None,
+            error: self.to.failed_link.clone(),
         }
     }
 }

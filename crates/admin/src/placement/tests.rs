@@ -17,6 +17,7 @@ fn group(containers: &[i64]) -> Group {
         replicas_needed: None,
         peers: Vec::new(),
         priority: i32::MAX,
+        failed_link: None,
     };
     Group {
         name: "g".to_owned(),

@@ -49,15 +49,15 @@ pub(in crate::commands) fn report_plan(moves: &[MasterMove], out: &mut Output) -
 }
 
 pub(in crate::commands) fn report_moves(moves: &[MasterMove], out: &mut Output) -> Result<(), Error> {
+    print_moves(moves, "Moved", out)
+}
+
+fn print_moves(moves: &[MasterMove], verb: &str, out: &mut Output) -> Result<(), Error> {
     for attempt in moves {
         if let Some(error) = &attempt.error {
             out.warn_incomplete(format_args!("cannot move {attempt}: {error}"));
         }
     }
-    print_moves(moves, "Moved", out)
-}
-
-fn print_moves(moves: &[MasterMove], verb: &str, out: &mut Output) -> Result<(), Error> {
     out.show(moves, |out| match moves {
         [] => out.line(NOTHING_TO_MOVE),
         _ => moves.iter().filter(|it| it.error.is_none()).try_for_each(|it| out.line(format!("{verb} {it}."))),
