@@ -69,6 +69,7 @@ impl Health {
 
     pub(super) fn responds_on(&self, host: &str) -> bool {
         self.brokers.iter().chain(&self.waiting_brokers).any(|state| !state.is_down() && state.broker.host() == host)
+            || self.starting_replicas.iter().any(|address| host_of(address) == host)
             || self.servers_on(host).any(|responds| responds)
     }
 

@@ -257,7 +257,10 @@ impl Health {
     fn state_of(&self, host: &HostHealth<'_>) -> HostState {
         if host.reports().any(|report| report.is_in_maintenance) {
             HostState::Maintenance
-        } else if host.reports().next().is_some() || host.name.is_some() && self.responds_on(host.address) {
+        } else if host.reports().next().is_some()
+            || host.replicas.iter().any(|replica| self.starting_replicas.contains(&replica.broker.address))
+            || host.name.is_some() && self.responds_on(host.address)
+        {
             HostState::Up
         } else if !host.replicas.is_empty() || self.servers_on(host.address).next().is_some() {
             HostState::Down

@@ -122,6 +122,9 @@ pub struct Health {
     /// The hosts that have refused a connection, which shows that the network reaches them.
     #[serde(skip)]
     refusing_hosts: BTreeSet<String>,
+    /// The addresses of the replicas that have responded that they are starting.
+    #[serde(skip)]
+    starting_replicas: BTreeSet<String>,
     /// The broker names whose master is moving or has just moved.
     #[serde(skip)]
     moving_names: BTreeSet<String>,

@@ -1,16 +1,26 @@
 //! The next step for replicas that are down. It depends on their hosts, which are known only when a check is complete.
 
 use mqcontainer_config::advice::Advice;
+use mqcontainer_protocol::codes::response::SYSTEM_BUSY;
 
 use super::{Activity, Health, HostHealth, HostState, Subject};
 use crate::Error;
 use crate::brokers::host_of;
 
+/// Part of the remark with which a broker rejects requests until it has opened its store.
+const STARTING: &str = " is starting";
+
 impl Health {
-    /// Records it if `error` shows that the machine of `address` is reachable, and that nothing listens there.
+    /// Records it if `error` shows that nothing listens at `address` on a reachable machine, or that a broker starts there.
     pub(super) fn note_refusal(&mut self, address: &str, error: Option<&Error>) {
-        if matches!(error, Some(Error::Unreachable { source, .. }) if source.is_refused()) {
-            self.refusing_hosts.insert(host_of(address).to_owned());
+        match error {
+            Some(Error::Unreachable { source, .. }) if source.is_refused() => {
+                self.refusing_hosts.insert(host_of(address).to_owned());
+            }
+            Some(Error::Rejected { code: SYSTEM_BUSY, remark, .. }) if remark.contains(STARTING) => {
+                self.starting_replicas.insert(address.to_owned());
+            }
+            _ => {}
         }
     }
 
@@ -44,6 +54,9 @@ impl Health {
                     (Activity::Waiting, _) => {
                         steps.push(format!("The replica {place} runs, and its /readyz says what it waits for."));
                     }
+                    (Activity::Down, _) if self.starting_replicas.contains(address) => {
+                        steps.push(format!("The replica {place} is starting, and its /readyz shows the progress."));
+                    }
                     (Activity::Down, Some(reload)) if !is_registered => {
                         stopped_at.push(place);
                         reloads.push(reload.to_string());
@@ -56,7 +69,8 @@ impl Health {
         }
         if !reloads.is_empty() {
             let (places, commands) = (stopped_at.join(" and "), reloads.join(" and "));
-            steps.push(format!("It was removed or has failed {places}. To start it as the file says, run {commands}."));
+            // A replica opens its port a moment after its host, so silence does not show why it is absent.
+            steps.push(format!("It does not respond {places}. If it was removed or has failed, run {commands}."));
         }
         if steps.is_empty() {
             return format!("Start the other replicas of {name}. If they run, their /readyz says what they wait for.");
