@@ -8,6 +8,7 @@ use crate::support::cluster::{Cluster, Host, Mode};
 use crate::support::shell::Exited;
 use crate::support::{get, until};
 
+const INCOMPLETE: i32 = 4;
 const UNHEALTHY: i32 = 5;
 
 /// Waits until the response to a path of the host's cluster API satisfies `condition`.
@@ -86,6 +87,10 @@ async fn every_printed_command_works_while_the_first_name_server_is_down() {
             for (words, result) in follow_advice(&text) {
                 let has_worked = match words.split(' ').next() {
                     Some("doctor") => result.code == UNHEALTHY && result.stdout.contains("on host a"),
+                    // No slave takes over in this mode, so a sum lacks the masters.
+                    Some("dlq") if mode == Mode::MasterSlave => {
+                        result.code == INCOMPLETE && result.stderr.contains("a has no master")
+                    }
                     // It has reached the cluster, and nobody has confirmed the loss of data.
                     _ if words.starts_with("broker forget") => !result.stderr.contains("no NameServer is reachable"),
                     _ => result.code == 0,
