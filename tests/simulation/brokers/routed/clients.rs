@@ -81,6 +81,11 @@ impl Clients {
         clients
     }
 
+    pub fn check_no_queue_empty(&self) -> Result<(), String> {
+        let empty = (0..QUEUES).find(|queue| !self.state.borrow().pulled_ends.contains_key(queue));
+        empty.map_or(Ok(()), |queue| Err(format!("no message of queue {queue} has been pulled")))
+    }
+
     /// Checks that both groups have received the first `count` acknowledged messages.
     pub fn check_received(&self, count: usize) -> Result<(), String> {
         let (state, ledger) = (self.state.borrow(), self.ledger.borrow());

@@ -85,6 +85,8 @@ impl<M: Mode> Run<M> {
         (0..NAME_SERVERS).for_each(|_| cluster.add_name_server(keys));
         let clients = Clients::start(&mut cluster);
         let mut run = Run { cluster, clients };
+        // The read that is compared with the verdict needs a message.
+        run.await_success(|run| run.clients.check_no_queue_empty());
         run.await_recovery();
         run
     }

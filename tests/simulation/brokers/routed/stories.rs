@@ -1,12 +1,13 @@
 //! Lasting cuts of the links of clients and NameServers. `one_way_cuts.rs` has those between brokers and Controllers.
 
 use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::ids::millis;
 
 use super::{AVAILABLE, Cluster, Held, Mode, Role, Run, registered_master};
 
 /// Longer than a client's timeout and than the invisible time of a popped message.
 const SETTLE_MILLIS: i64 = 8_000;
-/// The time for which a NameServer keeps a silent broker by default.
+/// The time for which a NameServer keeps a silent broker that has not promised heartbeats.
 const EXPIRY_MILLIS: i64 = 120_000;
 
 impl<M: Mode> Run<M> {
@@ -78,14 +79,12 @@ pub fn cut_clients_from_name_server<M: Mode>(new_cluster: impl Fn(u64) -> Cluste
             true => run.cut(&name_server, &clients),
             false => run.cut(&clients, &name_server),
         }
+        run.cluster.advance(SETTLE_MILLIS);
+        run.assert_unanswered(if loses_responses { &[request::GET_ROUTEINFO_BY_TOPIC] } else { &[] });
         run.restart_master();
         run.await_send();
         run.cluster.advance(SETTLE_MILLIS);
         assert_eq!(run.verdict(), AVAILABLE);
-        assert_eq!(
-            run.cluster.network.unanswered_successes.contains(&request::GET_ROUTEINFO_BY_TOPIC),
-            loses_responses
-        );
         run.heal(Held::Lost);
         run.await_recovery();
     }
@@ -106,10 +105,12 @@ pub fn cut_brokers_from_name_server<M: Mode>(new_cluster: impl Fn(u64) -> Cluste
     run.await_recovery();
 
     // The NameServer forgets the brokers, and then gets what they have sent before and after the master's restart.
+    let group = &run.cluster.members[0].config.group;
+    let expiry = if group.acting_master { millis(group.not_active_timeout) } else { EXPIRY_MILLIS };
     run.cut(&brokers, &[name_server]);
-    run.cluster.advance(EXPIRY_MILLIS / 2);
+    run.cluster.advance(expiry / 2);
     run.restart_master();
-    run.cluster.advance(EXPIRY_MILLIS / 2);
+    run.cluster.advance(expiry / 2);
     run.await_success(|run| match run.route_at(name_server) {
         route if route.is_empty() => Ok(()),
         route => Err(format!("the NameServer keeps the route {route:?}")),
