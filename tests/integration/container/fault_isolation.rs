@@ -12,7 +12,7 @@ use mqcontainer_protocol::ids::QueueOffset;
 use crate::support::child::Child;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::shell::Shell;
-use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, java_conf, until};
+use crate::support::{TestClient, TestContainer, TestResult, broker_table, configuration, free_port, java_conf, until};
 
 /// Returns the status code of `/readyz` and its line for the broker `name`.
 async fn ready_line(running: &TestContainer, name: &str) -> TestResult<(u16, String)> {
@@ -170,21 +170,28 @@ async fn a_failed_write_restarts_only_the_affected_broker() -> TestResult<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_says_that_a_recovering_broker_is_starting() -> TestResult<()> {
+    let first = TestContainer::start(&broker_table("c", free_port())).await?;
+    let shell = Shell::new(&first.namesrv);
     let tables = broker_table("a", free_port()) + &broker_table("b", free_port());
-    let running = TestContainer::start(&tables).await?;
-    Shell::new(&running.namesrv).ok("status --wait 60s --brokers 2");
+    let running = first.start_peer(&tables, |env| env).await?;
+    shell.ok("status --wait 60s --brokers 3");
     let dir = running.stop().await;
     let faults = Arc::new(Faults::default());
     faults.set_stuck(true);
     let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
-    let running = TestContainer::start_without_waiting(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    let (admin, namesrv) = (free_port(), free_port());
+    let text = configuration(dir.path(), admin, namesrv, &tables)
+        .replace("[container]\n", &format!("[container]\nnamesrvAddr = \"{}\"\n", first.namesrv));
+    let running =
+        TestContainer::from_text(dir, &text, (admin, namesrv), |env| Env { disk: Arc::new(disk), ..env }).await?;
     until_serving(&running, "b").await;
     until("the recovery of broker a is blocked on the disk", || async { faults.blocked_calls() > 0 }).await;
 
-    let status = Shell::new(&running.namesrv).run("status").stdout;
+    let status = shell.run("status").stdout;
     faults.set_stuck(false);
     assert!(status.contains("is starting") && !status.contains("removed or has failed"), "{status}");
     running.stop().await;
+    first.stop().await;
     Ok(())
 }
 
