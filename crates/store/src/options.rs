@@ -1,16 +1,16 @@
 //! The options with which a store is opened, and those that change while it is open.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use mqcontainer_config::{ArchiveTimes, Broker, DelayLevels, STORE_OPEN_FILES_MAX, StoreOptions, Timers, Transfer};
 use mqcontainer_env::ObjectStore;
-use mqcontainer_protocol::ids::PhysicalOffset;
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueId};
 use parking_lot::RwLock;
 
 use super::archive_cache::ArchiveCache;
 use super::files::owner::StoreOwner;
-use super::recovery::JavaTables;
 
 /// The physical memory size assumed if the caller does not supply one.
 const DEFAULT_PHYSICAL_MEMORY_BYTES: u64 = 4 << 30;
@@ -60,6 +60,15 @@ pub struct Options {
     /// A random number by which the store shortens its intervals between index writes and between checkpoints. Brokers
     /// that start together would otherwise all do this work at the same instant.
     pub jitter: u8,
+}
+
+/// What a Java broker's tables say about its queues. Java removes a deleted topic from both.
+#[derive(Debug, Default)]
+pub struct JavaTables {
+    /// The topics of `topics.json`, or `None` if that file is lost or outdated.
+    pub topics: Option<BTreeSet<Arc<str>>>,
+    /// The queues in which a group has an offset above 0.
+    pub consumed_queues: BTreeSet<(Arc<str>, QueueId)>,
 }
 
 /// The source of the commit offset when a replication group's log is opened.

@@ -38,7 +38,6 @@ use super::options::Options;
 use crate::disk_space::reserve::replace_using_reserve;
 use crate::files::faults::read_if_exists;
 
-pub use after_java::JavaTables;
 pub use missing_log::check_log_not_missing;
 pub use short_log::ShortLog;
 

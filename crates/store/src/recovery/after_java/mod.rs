@@ -18,7 +18,7 @@
 
 mod verdict;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -45,15 +45,6 @@ const ENTRIES_PER_READ: usize = 16_384;
 
 /// Java's directory for the queues of batch topics, which have none in `consumequeue`.
 const BATCH_QUEUES: &str = "batchconsumequeue";
-
-/// What a Java broker's tables say about its queues. Java removes a deleted topic from both.
-#[derive(Debug, Default)]
-pub struct JavaTables {
-    /// The topics of `topics.json`, or `None` if that file is lost or outdated.
-    pub topics: Option<BTreeSet<Arc<str>>>,
-    /// The queues in which a group has an offset above 0.
-    pub consumed_queues: BTreeSet<(Arc<str>, QueueId)>,
-}
 
 /// What recovery must do about the messages that are in no queue.
 #[derive(Default)]
