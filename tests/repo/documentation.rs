@@ -244,9 +244,9 @@ pub(crate) fn help(command: &[&str]) -> Option<String> {
     CACHE.lock().unwrap().entry(command.join(" ")).or_insert_with(run).clone()
 }
 
-/// Checks documented commands against the manifest and the sources.
+/// Checks documented commands against the manifests and the sources.
 struct CommandChecker {
-    manifest: String,
+    manifests: String,
     /// The path and contents of each file of the tests, benches and examples.
     sources: Vec<(String, String)>,
 }
@@ -258,7 +258,8 @@ impl CommandChecker {
         let read = |file: String| (file.clone(), fs::read(&file).unwrap());
         let sources = source_files().into_iter().filter(is_test_code).map(read);
         let sources = sources.map(|(file, text)| (file, String::from_utf8_lossy(&text).into_owned())).collect();
-        CommandChecker { manifest: fs::read_to_string("Cargo.toml").unwrap(), sources }
+        let manifests = ["Cargo.toml", "tests/simulation/Cargo.toml"].map(|file| fs::read_to_string(file).unwrap());
+        CommandChecker { manifests: manifests.concat(), sources }
     }
 
     /// Returns whether each segment of `filter` matches a function or module of the test target `target`.
@@ -301,7 +302,7 @@ impl CommandChecker {
         let word_after =
             |name: &str| words.iter().position(|word| *word == name).and_then(|at| words.get(at + 1)).copied();
         let has_target = |name: &str| {
-            self.manifest.contains(&format!("name = \"{name}\"")) || Path::new(&format!("examples/{name}.rs")).exists()
+            self.manifests.contains(&format!("name = \"{name}\"")) || Path::new(&format!("examples/{name}.rs")).exists()
         };
         let mut targets = ["--test", "--bench", "--example"].into_iter().filter_map(word_after);
         let filter = word_after("--test").and_then(word_after).filter(|word| !word.starts_with('-'));

@@ -106,7 +106,7 @@ fn every_crate_is_a_default_member() {
     let manifest: toml::Table = include_str!("../../Cargo.toml").parse().unwrap();
     let members = manifest["workspace"]["default-members"].as_array().unwrap();
     let dirs = source_dirs();
-    let crates = dirs.iter().map(|dir| dir.strip_suffix("/src").unwrap_or("."));
+    let crates = dirs.iter().map(|dir| dir.strip_suffix("/src").unwrap_or(".")).chain(["tests/simulation"]);
     let missing: Vec<&str> = crates.filter(|dir| !members.contains(&(*dir).into())).collect();
     assert_eq!(missing, ["crates/workspace-hack"]);
 }

@@ -4,7 +4,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use mqcontainer_env::{Disk, SystemDisk};
 use mqcontainer_protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer_protocol::raft::{MemberId, Membership, Message, Term};
@@ -13,9 +12,10 @@ use mqcontainer_quorum::epoch_log::EpochLog;
 use mqcontainer_quorum::{self as quorum, Effect, LogExtent, ReplicatedLog};
 use mqcontainer_raft::{self as raft, Event, HardState, Raft};
 use mqcontainer_replication::epochs::{EpochSeed, Epochs};
-use mqcontainer_store::{Append, CommitOffsetSource, NewMessage, Options, Progress, ReadMode, Store};
+use mqcontainer_store::{Append, CommitOffsetSource, Options, Progress, ReadMode, Store};
 
-use crate::support;
+use crate::configuration::broker_in;
+use crate::store::world::message;
 
 /// The topic under which log entries are stored as messages.
 const TOPIC: &str = "SUM";
@@ -46,7 +46,9 @@ impl Member {
         let now = time_at(now);
         let hard_state = std::fs::read_to_string(root.join("promises")).ok();
         let commits = if hard_state.is_some() { CommitOffsetSource::InCheckpoint } else { CommitOffsetSource::Unknown };
-        let options = Options { commit_offset_source: Some(commits), ..support::store::options(root, "").unwrap() };
+        let broker = broker_in(root);
+        let options =
+            Options { commit_offset_source: Some(commits), ..Options::new(broker.store, broker.delay_levels) };
         let mut store = Store::open(options, Arc::clone(&disk), now, &Progress::default()).unwrap();
         store.follow_master();
         let member_id = MemberId(u32::try_from(id).unwrap());
@@ -165,8 +167,7 @@ impl Member {
     }
 
     fn append(&mut self, topic: &str, text: String) -> PhysicalOffset {
-        let body = Bytes::from(text);
-        let message = NewMessage { body, ..support::store::message(topic, 0, Bytes::new()) };
+        let message = message(topic, 0, text.as_bytes(), "");
         let appended = self.store.append(&[Append { messages: [message].into() }], self.now.wall);
         appended.into_iter().next().unwrap().unwrap().end
     }

@@ -11,6 +11,7 @@ use mqcontainer_env::Disk;
 use mqcontainer_protocol::ids::QueueId;
 use mqcontainer_store::{AppendError, Error, Event, Options};
 
+use crate::configuration::broker_in;
 use crate::disk::Crash;
 use crate::store::world::{LOG_FILE_BYTES, ROOT, World, message, options, path};
 
@@ -83,7 +84,7 @@ fn late_create_job_does_not_hide_a_failed_fsync() {
 /// The timer wheel fsyncs the log too. Only that fsync learns of the lost pages, and the flush must not succeed after it.
 #[test]
 fn timer_wheel_does_not_hide_a_failed_fsync() {
-    let timers = Some(crate::support::store::broker(Path::new(ROOT), "").unwrap().timers);
+    let timers = Some(broker_in(Path::new(ROOT)).timers);
     let mut world = World::with_options(1, Options { timers, ..options(FlushDiskType::Async) });
     let due = world.now + HOUR_MILLIS;
     let properties = format!("TIMER_OUT_MS\u{1}{due}\u{2}REAL_TOPIC\u{1}t\u{2}REAL_QID\u{1}0\u{2}");

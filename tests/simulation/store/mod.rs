@@ -28,5 +28,5 @@ mod replication;
 mod retention;
 mod seeds;
 mod topic_deletion;
-mod world;
+pub mod world;
 mod zero_window;

@@ -1,8 +1,6 @@
 //! A simulated broker. It runs the product's `Machine`, and the cluster plays the part of the actor.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mqcontainer_broker::CatchUpStatus;
@@ -10,7 +8,7 @@ use mqcontainer_broker::engine::core::Client;
 use mqcontainer_broker::engine::machine::{Input, Inputs, Machine};
 use mqcontainer_broker::messages::action::RequestId;
 use mqcontainer_broker::messages::event::Event;
-use mqcontainer_config::{Broker, Config, HostEnv};
+use mqcontainer_config::Broker;
 use mqcontainer_env::Disk;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::ids::{Millis, Now};
@@ -22,6 +20,7 @@ use super::name_servers::Registrations;
 use super::replication::Links;
 use super::{Bug, Cluster, Mode, Outcome, Process, Role, START_MILLIS};
 use crate::brokers::turn_effects::{Call, TurnEffects, Upstream};
+use crate::configuration::parse_config;
 use crate::disk::{Crash, SimDisk};
 
 /// The size of a commit log file. It is small, so that a run spans several files.
@@ -137,17 +136,6 @@ pub fn address(member: usize) -> String {
 
 fn port(member: usize) -> usize {
     10_911 + 100 * member
-}
-
-pub fn parse_config(text: &str) -> Config {
-    let host_env = HostEnv {
-        read: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())),
-        var: Box::new(|_| None),
-        local_address: Ipv4Addr::LOCALHOST.into(),
-        current_dir: PathBuf::from("/"),
-        cores: 2,
-    };
-    Config::load(Path::new("container.toml"), text.as_bytes(), &host_env).unwrap().0
 }
 
 /// Builds the configuration of a member with small files and light message queues.

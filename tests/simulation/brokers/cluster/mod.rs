@@ -42,9 +42,7 @@ use crate::disk::{Crash, SimDisk, uses_zero_window};
 use crate::support::rng::SeededRng;
 pub use conditions::{Conditions, Latency};
 pub use coverage::Coverage;
-pub use member::{
-    Member, Reply, RunningBroker, SEGMENT_BYTES, address, broker_config, config_with_small_files, parse_config,
-};
+pub use member::{Member, Reply, RunningBroker, SEGMENT_BYTES, address, broker_config, config_with_small_files};
 pub use network::Link;
 use network::Network;
 pub use process::{Process, ProcessRef, Role, START_MILLIS, connection_id};

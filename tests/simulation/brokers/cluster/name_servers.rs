@@ -12,8 +12,9 @@ use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::ids::millis;
 use mqcontainer_remoting::ConnectionId;
 
-use super::{Cluster, Mode, ProcessRef, Reply, Role, RunningBroker, connection_id, parse_config};
+use super::{Cluster, Mode, ProcessRef, Reply, Role, RunningBroker, connection_id};
 use crate::brokers::turn_effects::Upstream;
+use crate::configuration::parse_config;
 
 /// What one incarnation has told its registrar, and has learned from it.
 pub(super) struct Registrations {

@@ -5,7 +5,8 @@ use mqcontainer_controller::{Input, Machine, Output, ProbeId};
 use mqcontainer_protocol::command::Command;
 
 use super::{Bug, Controlled, Scenario, World};
-use crate::brokers::cluster::{self, ProcessRef, Role, connection_id, parse_config};
+use crate::brokers::cluster::{self, ProcessRef, Role, connection_id};
+use crate::configuration::parse_config;
 
 type Reply = cluster::Reply<Controlled>;
 

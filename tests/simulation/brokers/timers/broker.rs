@@ -20,8 +20,8 @@ use mqcontainer_protocol::record::{BodyCrc, RecordView};
 use mqcontainer_remoting::ConnectionId;
 use mqcontainer_store::{Progress, ReadMode, ScanLimit, View};
 
-use crate::brokers::cluster::parse_config;
 use crate::brokers::turn_effects::TurnEffects;
+use crate::configuration::parse_config;
 use crate::disk::{Crash, SimDisk};
 
 /// The wall clock time at which every test starts. It falls on a whole second.

@@ -4,16 +4,15 @@
 //! Controller's promise to a master not to elect another one for some time. Times are in simulated milliseconds.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use mqcontainer::internal::host_env;
-use mqcontainer_config::{self as config, Config};
+use mqcontainer_config as config;
 use mqcontainer_controller::{GroupStatus, Input, Machine, Output};
 use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::ids::Moment;
 use mqcontainer_raft::{HardState, Role};
 
+use crate::configuration::parse_config;
 use crate::support::rng::SeededRng;
 
 const STEP_MILLIS: i64 = 10;
@@ -113,8 +112,7 @@ impl World {
         let node = |index: usize| {
             let text =
                 format!("[controller]\ncontrollerDLegerPeers = {peers:?}\ncontrollerDLegerSelfId = \"n{index}\"");
-            let config = Config::load(Path::new("c.toml"), text.as_bytes(), &host_env()).unwrap().0.controller.unwrap();
-            Node::new(config)
+            Node::new(parse_config(&text).controller.unwrap())
         };
         let mut world = World {
             now: 0,
