@@ -1,5 +1,9 @@
 //! Moves the pull with which a consumer starts at the end (`features/pull/first_pulls.rs`) back to the first message since
 //! that consumer started. The response is empty and has an earlier `nextBeginOffset`, which all clients follow.
+//!
+//! The master may change between the request for the end and that pull. A slave that has given the end therefore moves
+//! the pull back even if it serves no reads. In case that replica is gone, the new master moves back the consumers that
+//! subscribed just before its takeover. Those that were already running repeat their first messages.
 
 use std::sync::Arc;
 
@@ -7,13 +11,14 @@ use mqcontainer_protocol::body::heartbeat::MessageModel;
 use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::offset::{OffsetResponse, QueueRequest};
+use mqcontainer_protocol::headers::pull::PullRequest;
 use mqcontainer_protocol::ids::{Millis, QueueId};
 use mqcontainer_remoting::ConnectionId;
 
 use crate::basics::error::Error;
 use crate::basics::request::{Client, RequestId};
 use crate::engine::core::Core;
-use crate::features::pull::first_pulls::QueueOnConnection;
+use crate::features::pull::first_pulls::{QueueOnConnection, WaitingPull};
 use crate::features::pull::long_poll::Pull;
 use crate::handlers::offsets::{max_offset, min_offset};
 use crate::handlers::pull::credit::start_read;
@@ -60,6 +65,16 @@ impl Core {
         Ok(response)
     }
 
+    /// Returns whether a request is a first pull at the end that this replica has given to its connection.
+    pub(in crate::engine) fn is_pull_at_fetched_end(&self, client: &Client, command: &Command) -> bool {
+        matches!(command.code, request::PULL_MESSAGE | request::LITE_PULL_MESSAGE)
+            && PullRequest::decode(&command.ext).is_ok_and(|pull| {
+                self.queue_with_messages(client, pull.topic, pull.queue_id).is_some_and(|queue| {
+                    self.consumer_state.first_pulls.is_fetched_end(&queue, pull.consumer_group, pull.queue_offset)
+                })
+            })
+    }
+
     /// Returns `None` for a queue in which a start can skip nothing.
     pub(super) fn queue_with_messages(&self, client: &Client, topic: &str, id: QueueId) -> Option<QueueOnConnection> {
         let (topic, _) = self.metadata.topics.get(topic)?;
@@ -70,7 +85,7 @@ impl Core {
     pub(super) fn advance_first_pulls(&mut self, actions: &mut Vec<Action>) {
         let now = self.context.time.steady;
         let waiting = self.consumer_state.first_pulls.waiting.iter().filter(|(_, waiting)| !waiting.is_searching);
-        let steps: Vec<_> = waiting.map(|(id, it)| (*id, it.arrived_at, self.next_step(&it.pull))).collect();
+        let steps: Vec<_> = waiting.map(|(id, it)| (*id, it.arrived_at, self.next_step(it))).collect();
         self.consumer_state.first_pulls.next_check = None;
         for (id, arrived_at, step) in steps {
             match step {
@@ -92,7 +107,10 @@ impl Core {
         }
     }
 
-    fn next_step(&self, pull: &Pull) -> Step {
+    fn next_step(&self, WaitingPull { pull, start_time, .. }: &WaitingPull) -> Step {
+        if let Some(time) = *start_time {
+            return Step::Search(time);
+        }
         let Core { context, clients, consumer_state, .. } = self;
         let now = context.time;
         let members = clients.consumers.get(&pull.group);

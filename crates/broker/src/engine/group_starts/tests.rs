@@ -2,10 +2,12 @@
 
 use mqcontainer_protocol::body::connection::GROUP_AGE_FIELD;
 use mqcontainer_protocol::codes::request::*;
+use mqcontainer_protocol::codes::response;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::record::{self, BodyCrc};
 use serde_json::json;
 
+use crate::engine::core::LoadedMetadata;
 use crate::messages::action::Action;
 use crate::messages::event::Event;
 use crate::tables::clients::start_surveys::{RequestedStart, StartElsewhere};
@@ -304,4 +306,34 @@ fn the_pull_of_an_unknown_broadcasting_consumer_waits_for_its_heartbeat_but_not_
     broker.advance_millis(35_000);
     let id = broker.send(pull_request("g", 3));
     assert!(broker.take_response(id).is_some());
+}
+
+#[test]
+fn a_slave_that_has_given_the_end_moves_the_first_pull_back_but_serves_no_other() {
+    let master = broker();
+    let topics = Some(master.machine.core.metadata.topics.to_json());
+    let slave = master.restart_with_config(&format!("{SETTINGS}brokerRole = 'SLAVE'\nbrokerId = 1"));
+    let slave = &mut slave.reopen_with(&LoadedMetadata { topics, ..Default::default() });
+    assert_eq!(start_at_end(slave, "g"), 1, "a slave starts `groups.idle_timeout` before its last message");
+    for (group, from) in [("g", 1), ("g", 3), ("other", 2)] {
+        let id = slave.send(pull_request(group, from));
+        assert_eq!(slave.take_response(id).unwrap().code, response::SYSTEM_BUSY, "{group} {from}");
+    }
+}
+
+#[test]
+fn a_new_master_moves_back_only_the_consumers_that_were_starting() {
+    let broker = &mut with_history(TestBroker::new()).crash_and_reopen();
+    let pull_at_end = |broker: &mut TestBroker, group: &str, age_millis: i64| {
+        join_as_pull_consumer(broker, group, broker.now.wall.0 - age_millis);
+        let id = broker.send(pull_request(group, 3));
+        next_offset(&broker.take_response(id).unwrap())
+    };
+    assert_eq!(pull_at_end(broker, "starting", 10_000), 2);
+    assert_eq!(pull_at_end(broker, "starting", 10_000), 3, "it is moved once");
+    assert_eq!(pull_at_end(broker, "restarted", 0), 3);
+    assert_eq!(pull_at_end(broker, "running", 61_000), 3);
+    ask_for(broker, GET_MIN_OFFSET);
+    ask_for(broker, GET_MAX_OFFSET);
+    assert_eq!(pull_at_end(broker, "seeking", 10_000), 3);
 }

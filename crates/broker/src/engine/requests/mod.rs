@@ -20,7 +20,7 @@ use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::forwarded;
 use mqcontainer_protocol::headers::client::UnregisterClientRequest;
 use mqcontainer_protocol::ids::Millis;
-use mqcontainer_protocol::requests::Port;
+use mqcontainer_protocol::requests::{Port, Requirement};
 
 use crate::basics::error::Error;
 use crate::basics::request::{Client, RequestId, ok};
@@ -101,6 +101,17 @@ impl Core {
         reject_expired_queries(&mut self.deferred_queries, &self.context, actions);
     }
 
+    fn check_request(&self, client: &Client, command: &Command, requirements: Requirement) -> Result<(), Error> {
+        let Core { context, metadata, ha, responses, .. } = self;
+        match check_requirements(metadata, ha, responses, context, command.code, requirements) {
+            // The master could not tell that this consumer starts at the end.
+            Err(Error::SlaveNotReadable { .. }) if self.is_pull_at_fetched_end(client, command) => {
+                ha.check_complete(context, command.code, requirements)
+            }
+            result => result,
+        }
+    }
+
     fn dispatch(
         &mut self,
         now: Millis,
@@ -109,9 +120,9 @@ impl Core {
         command: &mut Command,
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
-        let Core { context, metadata, clients, transactions, consumer_state, ha, responses, .. } = self;
         let requirements = Port::Broker.policy(command.code).unwrap_or_default().needs;
-        check_requirements(metadata, ha, responses, context, command.code, requirements)?;
+        self.check_request(client, command, requirements)?;
+        let Core { context, metadata, clients, transactions, consumer_state, ha, .. } = self;
         let response = match command.code {
             code if ha.awaits_term_state() && needs_term_state(code, requirements) => {
                 return deferred(defer_query(&mut ha.term_state.deferred, context, to, client, command));

@@ -12,11 +12,13 @@
 //! | Jumps to the end later | Pull, max offset, pull | No |
 //!
 //! All consumers of a process may share a connection, so each group uses an end once, and leaves it to the others.
+//!
+//! If the master changes between the two requests, the new one sees only the pull, as it would of a running consumer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mqcontainer_protocol::ids::{Moment, QueueId, QueueOffset};
+use mqcontainer_protocol::ids::{Millis, Moment, QueueId, QueueOffset};
 use mqcontainer_protocol::topic_name;
 use mqcontainer_remoting::ConnectionId;
 
@@ -52,6 +54,14 @@ enum Standing {
     Placed,
 }
 
+/// The first pull of a queue by a consumer whose group has no position there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FirstPull {
+    AtFetchedEnd,
+    /// The consumer has saved its offset, or has fetched the end from another replica.
+    Unexplained,
+}
+
 #[derive(Debug)]
 struct Reader {
     group: Arc<str>,
@@ -64,6 +74,7 @@ struct QueueUse {
     /// The responses to GET_MAX_OFFSET, oldest first.
     ends: Vec<QueueOffset>,
     min_asked_at: Option<Moment>,
+    has_sought: bool,
     readers: Vec<Reader>,
     last_used: Moment,
 }
@@ -95,6 +106,8 @@ impl QueueUse {
 pub(crate) struct WaitingPull {
     pub(crate) pull: Box<Pull>,
     pub(crate) arrived_at: Moment,
+    /// The time from which the consumer gets all messages, unless the other brokers must be asked.
+    pub(crate) start_time: Option<Millis>,
     /// Whether the store is looking for the offset.
     pub(crate) is_searching: bool,
 }
@@ -141,6 +154,7 @@ impl FirstPulls {
     pub(crate) fn on_max_offset(&mut self, queue: QueueOnConnection, end: QueueOffset, now: Moment) {
         let Some(used) = self.use_of(queue, USES_MAX, now) else { return };
         if used.min_asked_at.take().is_some_and(|asked_at| now.since(asked_at) <= SEEK_MILLIS) {
+            used.has_sought = true;
             return used.ends.clear();
         }
         used.change_standings(Standing::Unplaced, Standing::Starting);
@@ -152,17 +166,32 @@ impl FirstPulls {
         }
     }
 
-    /// Notes a pull, and returns whether its consumer starts at the end with it. That remains so until `place`.
+    /// Notes a pull, and returns its kind if it is a first one. A pull at the fetched end remains one until `place`.
     /// `has_position` tells whether the group has an offset that its consumers use.
-    pub(crate) fn on_pull(&mut self, pull: &Pull, now: Moment, has_position: impl FnOnce() -> bool) -> bool {
-        let Some(used) = self.use_of(queue_of(pull), USES_MAX / 2, now) else { return false };
-        let is_start = match used.standing(&pull.group) {
-            Some(Standing::Placed) => return false,
-            Some(Standing::Unplaced) => false,
-            Some(Standing::Starting) => used.ends.contains(&pull.from),
-            None => used.ends.contains(&pull.from) && !has_position(),
+    pub(crate) fn on_pull(
+        &mut self,
+        pull: &Pull,
+        now: Moment,
+        has_position: impl FnOnce() -> bool,
+    ) -> Option<FirstPull> {
+        let used = self.use_of(queue_of(pull), USES_MAX / 2, now)?;
+        let kind = match used.standing(&pull.group) {
+            Some(Standing::Placed) => return None,
+            Some(Standing::Unplaced) => None,
+            None if has_position() => None,
+            _ if used.ends.contains(&pull.from) => Some(FirstPull::AtFetchedEnd),
+            None if !used.has_sought => Some(FirstPull::Unexplained),
+            _ => None,
         };
-        used.set_standing(&pull.group, if is_start { Standing::Starting } else { Standing::Placed }) && is_start
+        let standing = if kind == Some(FirstPull::AtFetchedEnd) { Standing::Starting } else { Standing::Placed };
+        if used.set_standing(&pull.group, standing) { kind } else { None }
+    }
+
+    /// Returns whether `offset` is an end that the connection has fetched, and the group has no position yet.
+    pub(crate) fn is_fetched_end(&self, queue: &QueueOnConnection, group: &str, offset: QueueOffset) -> bool {
+        self.uses
+            .get(queue)
+            .is_some_and(|used| used.ends.contains(&offset) && used.standing(group) != Some(Standing::Placed))
     }
 
     /// Notes that the consumer of a pull has its position.
@@ -172,11 +201,11 @@ impl FirstPulls {
         }
     }
 
-    pub(crate) fn hold(&mut self, pull: Box<Pull>, now: Moment) -> Result<(), Error> {
+    pub(crate) fn hold(&mut self, pull: Box<Pull>, start_time: Option<Millis>, now: Moment) -> Result<(), Error> {
         if self.waiting.len() >= WAITING_MAX {
             return Err(Error::Busy { reason: format!("{WAITING_MAX} pulls wait for their first offset; try again") });
         }
-        self.waiting.insert(pull.request_id, WaitingPull { pull, arrived_at: now, is_searching: false });
+        self.waiting.insert(pull.request_id, WaitingPull { pull, arrived_at: now, start_time, is_searching: false });
         self.next_check = Some(now);
         Ok(())
     }

@@ -34,6 +34,7 @@ use crate::basics::error::Error;
 use crate::basics::request::{Client, RequestId};
 use crate::features::ha::HaState;
 use crate::features::pull::consumer_state::ConsumerState;
+use crate::features::pull::first_pulls::FirstPull;
 use crate::features::pull::long_poll::{Pull, PullCredit};
 use crate::messages::action::Action;
 use crate::tables::clients::Clients;
@@ -133,9 +134,13 @@ impl PullHandler<'_> {
             actions.push(Action::Reply { to, response: offset_reset_response(self.context, &pull, offset) });
             return Ok(());
         }
-        if self.starts_at_end(&pull, command) {
+        let first_pull = self.note_pull(&pull, command);
+        let start_time = first_pull
+            .filter(|kind| *kind == FirstPull::Unexplained)
+            .and_then(|_| self.clients.start_before_takeover(self.context, &pull.group, &pull.topic, pull.connection));
+        if first_pull == Some(FirstPull::AtFetchedEnd) || start_time.is_some() {
             actions.push(Action::MarkSuspended { to });
-            self.consumer_state.first_pulls.hold(pull, self.context.time.steady)?;
+            self.consumer_state.first_pulls.hold(pull, start_time, self.context.time.steady)?;
         } else if is_limited {
             start_read(self.consumer_state, self.context, pull, actions);
         } else {
@@ -144,10 +149,10 @@ impl PullHandler<'_> {
         Ok(())
     }
 
-    /// Notes a pull, and returns whether its consumer starts with it at the end of the queue (`engine/group_starts/`).
-    fn starts_at_end(&mut self, pull: &Pull, command: &Command) -> bool {
+    /// Notes a pull, and returns its kind if its consumer may start with it (`engine/group_starts/`).
+    fn note_pull(&mut self, pull: &Pull, command: &Command) -> Option<FirstPull> {
         if groups::is_system(&pull.group) || command.ext.get(INSPECTION_FIELD).is_some() {
-            return false;
+            return None;
         }
         let ConsumerState { first_pulls, offsets, .. } = &mut *self.consumer_state;
         let consumers = &self.clients.consumers;

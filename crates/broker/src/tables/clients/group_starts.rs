@@ -18,6 +18,10 @@ use crate::tables::offsets::TopicGroup;
 const VERSION_MILLIS_MIN: i64 = 1_000_000_000_000;
 const NANOS_PER_MILLI: i64 = 1_000_000;
 
+/// How long a consumer may need from its subscription to its first pull. Java refreshes its routes every 30 s, and
+/// takes up queues every 20 s.
+const STARTING_MILLIS: i64 = 60_000;
+
 /// What is known about the start of one group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GroupStart {
@@ -144,6 +148,21 @@ impl Clients {
         let mut start = GroupStart { lead_elsewhere_millis: Some(0), ..GroupStart::new(listed_at) };
         start.on_subscription(version, listed_at, idle_millis);
         start.time(now, None, idle_millis).map_or(0, |time| now.wall.since(time))
+    }
+
+    /// Returns when the member on `connection` subscribed to a topic, if it may still have been starting at a recent
+    /// takeover. The end that it fetched from the previous master may then never have been moved back.
+    pub(crate) fn start_before_takeover(
+        &self,
+        context: &BrokerContext,
+        group: &str,
+        topic: &str,
+        connection: ConnectionId,
+    ) -> Option<Millis> {
+        let takeover = self.starts.takeover.filter(|_| self.has_recent_takeover(context))?;
+        let age = self.subscription_age(context, group, topic, connection);
+        let lead = age - context.time.steady.since(takeover.at);
+        (1..=STARTING_MILLIS).contains(&lead).then(|| context.time.wall.plus(-age))
     }
 
     /// Returns how long ago the first of the members that share a topic's queues subscribed to it. A consumer that
