@@ -213,6 +213,12 @@ fn resolve_entry(
         }
         other => other,
     };
+    // Trimming the path could switch to an empty store, and so could keeping it.
+    if key.kind == Kind::Path && matches!(raw, RawValue::Text(text) if text.trim_matches(is_special_space) != text) {
+        let message = "the path begins or ends with a no-break or similar space; retype it, and rename the file or \
+                       directory if its name has that space";
+        return Err(Error::Syntax { place: entry.location.clone(), message: message.to_owned() });
+    }
     let allows_clamping = key.clamped;
     let clamped_value = key.kind.clamped(raw).filter(|_| allows_clamping);
     let value = clamped_value.clone().or_else(|| key.kind.read(raw)).ok_or_else(|| Error::BadValue {

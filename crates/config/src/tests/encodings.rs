@@ -68,6 +68,8 @@ fn what_remains_of_a_web_page_is_named_with_its_line() {
     for (main, text, expected) in [
         (BROKER, "brokerName=b\nstorePathRootDir\u{a0}=\u{a0}/data\n", "file:2: the key has a no-break"),
         (BROKER, "brokerName=b\n\u{200b}aclEnable=true\n", "file:2: the key has a no-break"),
+        (BROKER, "brokerName=b\nstorePathRootDir=\u{200b}/data\n", "file:2: the path begins or ends"),
+        ("[[broker]]\nbrokerName = 'b'\nstorePathRootDir = '/data\u{a0}'", "", "c.toml:3: the path begins or ends"),
         (PROXY, "```json\n{}\n```\n", "file:1: remove this line, which is Markdown"),
         ("// comment\n[namesrv]\n", "", "remove this comment"),
     ] {
