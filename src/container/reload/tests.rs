@@ -49,6 +49,7 @@ fn remote(id: i64) -> Replica {
         broker,
         id: None,
         priority: i32::MAX,
+        failed_link: None,
         is_running: true,
         container: None,
         condition: Some(Report::default()),
