@@ -11,6 +11,7 @@ use crate::engine::core::LoadedMetadata;
 use crate::messages::action::Action;
 use crate::messages::event::Event;
 use crate::tables::clients::start_surveys::{RequestedStart, StartElsewhere};
+use crate::tables::metadata::table::Table;
 use crate::testing::messages::expire_first_file;
 use crate::testing::{TestBroker, command};
 
