@@ -47,5 +47,7 @@ install_from_conda_forge() {
 install_from_crates_io() {
   local root=$tool_cache/$1-$2
   export PATH="$root/bin:$PATH"
-  is_installed "$1" || cargo install --debug --locked --root "$root" "$1@$2"
+  # A tool's manifest may optimize its dependencies even in a debug build, which takes several times as long.
+  is_installed "$1" || cargo install --debug --locked --root "$root" "$1@$2" \
+    --config 'profile.dev.package."*".opt-level=0' --config profile.dev.debug=false
 }
