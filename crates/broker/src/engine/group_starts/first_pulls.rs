@@ -30,7 +30,7 @@ use crate::tables::offsets::start_lookup::{PullStartFound, PullStartLookup};
 
 const CHECK_INTERVAL_MILLIS: i64 = 100;
 
-/// After this time a waiting pull is told to try again. Clients wait ten seconds or more.
+/// How long a first pull is held before it gets an empty response. Clients time out after ten seconds or more.
 const HOLD_MILLIS: i64 = 3_000;
 
 /// How long a broadcasting consumer's pulls wait for the heartbeat that says who it is. Clients send one every 30 s.

@@ -47,9 +47,9 @@ pub(crate) type QueueOnConnection = (ConnectionId, Arc<str>, QueueId);
 /// How far a group's consumer is in finding its position in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
-    /// It was told that its group has no offset.
+    /// The broker has answered that the group has no offset.
     Unplaced,
-    /// It has asked for the end instead.
+    /// The consumer has then asked for the end of the queue.
     Starting,
     Placed,
 }
