@@ -220,7 +220,7 @@ impl<M: Mode> Cluster<M> {
             Err(reason) => {
                 self.trace(|| format!("n{member} fails to start: {reason}"));
                 self.processes[member].is_up = false;
-                M::on_failed_start(self, member, &reason)
+                self.judge_failed_start(member, &reason)
             }
         };
         self.verify(outcome);
@@ -229,6 +229,19 @@ impl<M: Mode> Cluster<M> {
             self.begin_survey(member);
             self.turn(member);
         }
+    }
+
+    /// A start rightly fails if a full disk has no room for the torn end of the log, which must not be deleted. The
+    /// supervisor then tries again. The mode judges any other failure.
+    fn judge_failed_start(&mut self, member: usize, reason: &str) -> Result<(), String> {
+        let Member { config, disk, .. } = &self.members[member];
+        let is_full = disk.space(&config.store.root).is_ok_and(|space| space.available == 0);
+        if !(is_full && reason.starts_with("cannot copy the end of the log")) {
+            return M::on_failed_start(self, member, reason);
+        }
+        self.coverage.record("starts without room for a torn log end");
+        self.start_after(member, 500);
+        Ok(())
     }
 
     fn open(&mut self, member: usize) -> Result<RunningBroker<M>, String> {

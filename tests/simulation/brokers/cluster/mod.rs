@@ -61,6 +61,8 @@ pub trait Mode: Sized + 'static {
 
     /// Runs before a member opens its store.
     fn before_start(_: &mut Cluster<Self>, _member: usize) {}
+    /// Runs before a member gives up its store on purpose, so that the mode's checks expect the loss.
+    fn before_resync(_: &mut Cluster<Self>, _member: usize) {}
     /// Runs before the first turn of a member.
     fn after_start(cluster: &mut Cluster<Self>, member: usize) -> Result<(), String>;
     fn on_failed_start(cluster: &mut Cluster<Self>, member: usize, reason: &str) -> Result<(), String>;

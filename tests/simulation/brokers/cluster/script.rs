@@ -6,10 +6,11 @@ use std::rc::Rc;
 use mqcontainer_broker::engine::machine::Machine;
 use mqcontainer_broker::messages::event::Event;
 use mqcontainer_config::StoreOptions;
+use mqcontainer_env::Disk;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_store::View;
 
-use super::{Bug, Cluster, Kind, Mode};
+use super::{Bug, Cluster, Kind, Member, Mode};
 use crate::brokers::damage::Reference;
 use crate::brokers::older_tables::CALL_TIMEOUT_MILLIS;
 use crate::disk::{Crash, SimDisk};
@@ -52,6 +53,16 @@ impl<M: Mode> Cluster<M> {
     pub fn release(&mut self, process: usize) {
         self.processes[process].is_held = false;
         self.start(process);
+    }
+
+    /// Restarts a member with the file that makes it quarantine its store and copy the master's log.
+    pub fn resync(&mut self, member: usize) {
+        self.trace(|| format!("n{member} is marked for a resync"));
+        self.crash(member, Crash::Process);
+        M::before_resync(self, member);
+        let Member { config, disk, .. } = &self.members[member];
+        disk.replace(&config.store.resync_marker(), b"", None).unwrap();
+        self.start(member);
     }
 
     pub fn submit(&mut self, member: usize, command: Command) -> ResponseSlot {

@@ -138,6 +138,10 @@ impl Mode for Controlled {
     type Member = brokers::MemberState;
     type Incarnation = oracle::ObservedState;
 
+    fn before_resync(world: &mut World, broker: usize) {
+        world.members[broker].state.may_have_lost_data = true;
+    }
+
     fn after_start(world: &mut World, broker: usize) -> Result<(), String> {
         world.check_losses_after_restart(broker);
         Ok(())

@@ -109,7 +109,7 @@ where
         damage::repair(cluster, check_converged)?;
     }
     cluster.wait_until("the group has caught up", |_| has_caught_up());
-    cluster.wait_until("the logs converge", |cluster| check_converged(cluster).is_ok());
+    converge(cluster);
 
     let (ledger, group) = (ledger.borrow(), group.borrow());
     cluster.coverage.record_times("messages checked", ledger.len() as u64);
@@ -129,6 +129,27 @@ where
 fn masters<M: Mode>(cluster: &Cluster<M>) -> Vec<usize> {
     let leads = |member: &usize| cluster.members[*member].running.as_ref().is_some_and(|it| it.log.accepts_followers);
     (0..cluster.members.len()).filter(leads).collect()
+}
+
+/// Waits until the logs converge. A slave that was down while its master deleted consumed messages stops replicating, so
+/// an operator does what its log advises.
+fn converge<M: Mode>(cluster: &mut Cluster<M>) {
+    let has_converged = |cluster: &Cluster<M>| check_converged(cluster).is_ok();
+    for _ in 0..cluster.members.len() {
+        cluster.wait_until("the logs converge", |it| has_converged(it) || slave_behind_retention(it).is_some());
+        let Some(slave) = slave_behind_retention(cluster) else { return };
+        cluster.coverage.record("resyncs of a slave behind retention");
+        cluster.resync(slave);
+    }
+    panic!("a resync does not help: {}", M::describe(cluster));
+}
+
+/// Returns a replica that reports a divergence, and whose log ends before that of a master starts.
+fn slave_behind_retention<M: Mode>(cluster: &Cluster<M>) -> Option<usize> {
+    let log_range = |member: usize| cluster.store(member).view().log_range();
+    let master_start = masters(cluster).into_iter().map(|master| log_range(master).0).max()?;
+    let has_diverged = |member: usize| cluster.members[member].running.as_ref().is_some_and(|it| it.has_diverged());
+    (0..cluster.members.len()).find(|member| has_diverged(*member) && log_range(*member).1 < master_start)
 }
 
 fn has_send_after_faults(ledger: &Ledger) -> bool {

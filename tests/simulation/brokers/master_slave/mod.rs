@@ -223,6 +223,10 @@ impl Mode for MasterSlave {
         world.corrupt_before_start(member, &disk);
     }
 
+    fn before_resync(world: &mut World, member: usize) {
+        world.mode.durable_ends[member] = 0;
+    }
+
     fn after_start(world: &mut World, member: usize) -> Result<(), String> {
         let (is_opened, is_unchanged) = (world.mode.foreign_store.is_mounted_at(member), true);
         store_ownership::check(member, is_opened, is_unchanged)?;
