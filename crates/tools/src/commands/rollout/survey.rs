@@ -1,5 +1,7 @@
 //! Asks all hosts what they would do. It changes nothing.
 
+use std::collections::BTreeMap;
+
 use futures_util::future::join_all;
 use mqcontainer_admin::Error as AdminError;
 use mqcontainer_protocol::body::restart::Activity;
@@ -84,11 +86,25 @@ async fn for_all<'a, T>(
             Err(Error::Admin(error)) if error.is_denial() => {
                 return Err(unchanged(&format!("host {name}: {error}; {DENIAL_HINT}")));
             }
-            Err(Error::Admin(AdminError::Rejected { remark, .. })) => problems.push(format!("host {name}: {remark}")),
-            Err(error) => problems.push(format!("host {name}: {error}")),
+            Err(Error::Admin(AdminError::Rejected { remark, .. })) => problems.push((name.as_str(), remark)),
+            Err(error) => problems.push((name.as_str(), error.to_string())),
         }
     }
-    if problems.is_empty() { Ok(values) } else { Err(unchanged(&problems.join("; "))) }
+    if problems.is_empty() { Ok(values) } else { Err(unchanged(&describe_problems(&problems))) }
+}
+
+/// States each problem once, with the hosts that have it. All of them report a mistake in the cluster file.
+fn describe_problems(problems: &[(&str, String)]) -> String {
+    let mut hosts_by_problem: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (host, problem) in problems {
+        hosts_by_problem.entry(problem).or_default().push(host);
+    }
+    let mut groups = Vec::from_iter(hosts_by_problem);
+    groups.sort_by_key(|(_, hosts)| hosts.first().copied());
+    let describe = |(problem, hosts): (&str, Vec<&str>)| {
+        format!("{} {}: {problem}", if hosts.len() == 1 { "host" } else { "hosts" }, hosts.join(", "))
+    };
+    Vec::from_iter(groups.into_iter().map(describe)).join("; ")
 }
 
 async fn ask(host: &Host) -> Result<Answer, Error> {
@@ -120,4 +136,16 @@ async fn plan_restart(host: &Host) -> Result<PlannedRestart, Error> {
 
 fn unchanged(reason: &str) -> Error {
     Error::Failed(format!("no host was changed: {reason}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_that_several_hosts_report_is_stated_once() {
+        let problems = [("a", "unknown key"), ("b", "no store"), ("c", "unknown key")];
+        let problems = problems.map(|(host, problem)| (host, problem.to_owned()));
+        assert_eq!(describe_problems(&problems), "hosts a, c: unknown key; host b: no store");
+    }
 }
