@@ -76,8 +76,7 @@ pub(super) struct Outgoing<'a> {
 
 impl Outgoing<'_> {
     fn has_timer(&self) -> bool {
-        let timer_keys = [key::TIMER_DELAY_MS, key::TIMER_DELAY_SEC, key::TIMER_DELIVER_MS];
-        self.properties.iter().any(|(name, _)| timer_keys.contains(name))
+        self.properties.iter().any(|(name, _)| key::TIMERS.contains(name))
     }
 
     /// Encodes the properties. `new_id` is used unless the message has an id.

@@ -13,10 +13,6 @@ use mqcontainer_protocol::retention::{RESERVE_TIME, RETENTION_BYTES, RETENTION_M
 use mqcontainer_protocol::{sys_flag, topic_name};
 use mqcontainer_store::NewMessage;
 
-/// The properties that make a master delay a message.
-const DELAY_PROPERTIES: [&str; 4] =
-    [key::DELAY_TIME_LEVEL, key::TIMER_DELIVER_MS, key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS];
-
 /// A message ready to be sent to any master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EscapeMessage {
@@ -58,7 +54,7 @@ impl EscapeMessage {
             queue =
                 properties::get(&properties, key::REAL_QUEUE_ID).and_then(|id| id.parse().ok()).map_or(queue, QueueId);
         } else {
-            DELAY_PROPERTIES.iter().for_each(|name| properties::remove(&mut properties, name));
+            key::DELAYS.iter().for_each(|name| properties::remove(&mut properties, name));
         }
         let retry_topic = topic.strip_prefix(topic_name::DLQ_PREFIX).map(topic_name::retry_topic);
         let is_dead_letter = retry_topic.is_some();

@@ -145,3 +145,8 @@ pub const DLQ_ORIGIN_TOPIC: &str = "DLQ_ORIGIN_TOPIC";
 pub const DLQ_ORIGIN_MESSAGE_ID: &str = "DLQ_ORIGIN_MESSAGE_ID";
 /// The separator between the keys in [`KEYS`].
 pub const KEY_SEPARATOR: char = ' ';
+
+/// The properties that make a message a timer message.
+pub const TIMERS: [&str; 3] = [TIMER_DELAY_SEC, TIMER_DELAY_MS, TIMER_DELIVER_MS];
+/// The properties with which a producer delays a message: the delay level and [`TIMERS`].
+pub const DELAYS: [&str; 4] = [DELAY_TIME_LEVEL, TIMER_DELAY_SEC, TIMER_DELAY_MS, TIMER_DELIVER_MS];

@@ -36,12 +36,9 @@ pub fn iter(properties: &str) -> impl Iterator<Item = (&str, &str)> {
 /// Like [`iter`], but also yields a delay without a value, for [`value::check`] to refuse. If it were skipped, its message
 /// would be delivered at once.
 pub fn iter_to_check(properties: &str) -> impl Iterator<Item = (&str, &str)> {
-    let is_delay = |name| {
-        matches!(name, key::DELAY_TIME_LEVEL | key::TIMER_DELAY_SEC | key::TIMER_DELAY_MS | key::TIMER_DELIVER_MS)
-    };
     named_ranges(properties.as_bytes())
         .map(|(name, value)| (&properties[name], &properties[value]))
-        .filter(move |(name, value)| !value.is_empty() || is_delay(*name))
+        .filter(|(name, value)| !value.is_empty() || key::DELAYS.contains(name))
 }
 
 /// Iterates over the byte ranges of names and values, skipping pairs without a name or a value, as Java does.

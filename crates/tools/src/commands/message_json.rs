@@ -13,10 +13,6 @@ use serde::{Deserialize, Serialize};
 use super::json_source::JsonSource;
 use crate::durations::parse_duration;
 
-/// The properties with which a producer delays a message.
-const DELAY_PROPERTIES: [&str; 4] =
-    [key::DELAY_TIME_LEVEL, key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS, key::TIMER_DELIVER_MS];
-
 /// The fields of a [`MessageJson`] that describe only the original, so that a copy does not use them.
 const FIELDS_OF_ORIGINAL: [&str; 6] = ["born_at", "offset", "offset_id", "retries", "stored_at", "topic"];
 
@@ -138,7 +134,7 @@ pub(super) fn parse_line(line: &[u8]) -> Result<Line, String> {
     if delay.is_some() && properties.contains_key(key::SHARDING_KEY) {
         return Err("a message cannot have both a delay and a message group".to_owned());
     }
-    let ignored_delay = DELAY_PROPERTIES.into_iter().find(|name| properties.contains_key(*name));
+    let ignored_delay = key::DELAYS.into_iter().find(|name| properties.contains_key(*name));
     let ignored_delay = ignored_delay.filter(|_| !fields.others.contains_key("stored_at") && delay.is_none());
     let is_known = |name: &str| TEXT_FIELDS.contains(&name) || FIELDS_OF_ORIGINAL.contains(&name);
     let unknown_fields = fields.others.into_keys().filter(|name| !is_known(name)).collect();

@@ -5,7 +5,6 @@ use mqcontainer_protocol::headers::send::SendRequest;
 use mqcontainer_protocol::properties::{self, Directives, key, value};
 use mqcontainer_protocol::{sys_flag, topic_name};
 
-use super::resend::TIMER_PROPERTIES;
 use crate::basics::context::BrokerContext;
 use crate::basics::error::Error;
 
@@ -27,7 +26,7 @@ pub(crate) fn checked_directives<'p>(
     let is_retry = topic_name::is_retry(header.topic);
     let is_new = !is_retry && !directives.has_broker_properties;
     // A retry waits only for its delay level.
-    let is_delay = |name| name == key::DELAY_TIME_LEVEL || !is_retry && TIMER_PROPERTIES.contains(&name);
+    let is_delay = |name| name == key::DELAY_TIME_LEVEL || !is_retry && key::TIMERS.contains(&name);
     let pairs = properties::iter_to_check(client_properties);
     for (name, text) in pairs.filter(|(name, text)| is_new || is_delay(*name) && !text.is_empty()) {
         value::check(name, text).map_err(|error| illegal(error.to_string()))?;

@@ -16,8 +16,6 @@ use crate::basics::context::BrokerContext;
 /// master does not remove their delay properties, although the delay has elapsed.
 const ACTING_MASTER_GROUP_PREFIX: &str = "InnerProducerGroup_";
 
-pub(super) const TIMER_PROPERTIES: [&str; 3] = [key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS, key::TIMER_DELIVER_MS];
-
 /// Returns the properties with the stale ones removed. Returns `None` for a send to a retry, dead letter or system
 /// topic, because such a send continues an existing delivery and keeps its properties.
 pub(crate) fn without_stale_properties(
@@ -74,7 +72,7 @@ fn stale_delays(context: &BrokerContext, header: &SendRequest<'_>, client_proper
         &[key::DELAY_TIME_LEVEL, key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS]
     } else if is_from_acting_master || Directives::parse(client_properties).delay_level > 0 {
         // The message is due now, or the producer has set a new delay level.
-        &TIMER_PROPERTIES
+        &key::TIMERS
     } else if has(key::TIMER_DELAY_MS) && time_property(key::TIMER_DELAY_SEC).is_some_and(matches_slot) {
         // The delay in seconds is the old one, so the delay in milliseconds is new.
         &[key::TIMER_DELAY_SEC]
