@@ -231,6 +231,25 @@ fn zeros_that_reach_into_the_next_record_do_not_merge_the_two() {
 }
 
 #[test]
+fn readers_wait_at_the_first_message_of_a_queue_whose_second_is_repaired_first() {
+    let master = &mut REPLICATED.open();
+    for topic in ["t0", "t1", "t0", "t1"] {
+        master.append_one(topic, 0, BODY_BYTES).unwrap();
+    }
+    master.run_until_idle();
+    let healthy = &REPLICATED.slave_of(master);
+    for message in [&healthy.model[0], &healthy.model[2]] {
+        overwrite(master, message.physical_offset, &vec![0; (message.end - message.physical_offset) as usize]);
+    }
+    rebuild(master);
+    compare(master, healthy, PhysicalOffset(healthy.model[2].physical_offset));
+    assert_eq!(read(master, "t0", 1).unwrap(), 1);
+    assert!(read(master, "t0", 0).is_err_and(|error| error.is_awaiting_repair()));
+    repair(master, healthy);
+    assert_whole(master, healthy);
+}
+
+#[test]
 fn readers_wait_at_the_first_messages_of_a_queue_after_a_second_replay() {
     let master = &mut REPLICATED.master();
     let healthy = &REPLICATED.slave_of(master);

@@ -95,9 +95,20 @@ pub(super) fn prepare(
 
 /// Adds a held record that the master has in its queue. The master vouches for the gap before it, so that is not listed.
 pub(crate) fn accept_from_master(log: &CommitLog, queues: &QueueTable, queue: &Arc<Queue>, held: Jump) -> QueueChange {
+    let missing = missing_in_damage(log, queue, held.found, held.position);
+    accept(log, queues, queue, held, missing, OffsetSource::Replicated)
+}
+
+/// Returns how many messages between the end of a queue and its record at `position` may lie in known damage.
+pub(crate) fn missing_in_damage(log: &CommitLog, queue: &Queue, found: i64, position: PhysicalOffset) -> i64 {
     let sequence = queue.sequence();
-    let explained = log.damage.missing_entries_max(&since_last_entry(log, &sequence, held.position));
-    accept(log, queues, queue, held, explained.min(held.found - sequence.expected), OffsetSource::Replicated)
+    log.damage.missing_entries_max(&since_last_entry(log, &sequence, position)).min(found - sequence.expected)
+}
+
+/// Returns whether a queue must begin with blanks for the `missing` messages before its first record. It would otherwise
+/// start at that record, and consumers would move past the messages that a repair restores.
+pub(crate) fn needs_leading_blanks(log: &CommitLog, queue: &Queue, missing: i64) -> bool {
+    missing > 0 && queue.sequence().is_empty && log.damage.awaited_by_blanks().is_some()
 }
 
 /// Adds a held record to its queue. Damage may hold the `missing` messages before it.
@@ -122,8 +133,7 @@ fn keep_gap(
     missing: i64,
     source: OffsetSource,
 ) -> QueueChange {
-    // An empty queue would start at the record, and consumers would move past the messages that a repair restores.
-    if missing > 0 && queue.sequence().is_empty && log.damage.awaited_by_blanks().is_some() {
+    if needs_leading_blanks(log, queue, missing) {
         return push(queues, queue, record.found - missing, ConsumeQueueEntry::BLANK, source);
     }
     QueueChange::default()

@@ -10,10 +10,11 @@ use mqcontainer_protocol::{lite, topic_name};
 
 use super::{RepairEffects, RepairTarget};
 use crate::consume_queue::lmq::{self, LMQ_QUEUE_ID};
-use crate::consume_queue::queue::{ConsumeQueueEntry, Queue, Replacement, is_valid_offset};
+use crate::consume_queue::queue::{ConsumeQueueEntry, GAP_UNITS_MAX, Queue, Replacement, is_valid_offset};
 use crate::consume_queue::search::{EntryReader, Search};
 use crate::consume_queue::table::QueueFile;
 use crate::dispatch::dispatcher::{self, Arrival};
+use crate::dispatch::jumps;
 use crate::error::Error;
 
 /// An offset of a queue.
@@ -127,10 +128,16 @@ impl RepairTarget<'_> {
             }
             let queue = self.reader.queues.get_or_create(place.topic, place.queue, || place.topic.into());
             let old_max = queue.range().max;
-            if (self.is_in_place(record, place)? || self.is_free_for(&queue, place, entry)?)
-                && self.set_entry(&queue, place.offset, entry, disk, effects)?
-                && place.offset >= old_max
-            {
+            if !(self.is_in_place(record, place)? || self.is_free_for(&queue, place, entry)?) {
+                continue;
+            }
+            // Findings are repaired in any order.
+            let missing = jumps::missing_in_damage(self.reader.log, &queue, place.offset.0, record.physical_offset);
+            if jumps::needs_leading_blanks(self.reader.log, &queue, missing) {
+                let first = place.offset + -missing.min(GAP_UNITS_MAX);
+                self.set_entry(&queue, first, ConsumeQueueEntry::BLANK, disk, effects)?;
+            }
+            if self.set_entry(&queue, place.offset, entry, disk, effects)? && place.offset >= old_max {
                 effects.arrivals.push(Arrival::new(&queue, place.offset, entry, record.store_timestamp));
             }
         }
