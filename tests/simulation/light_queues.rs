@@ -108,7 +108,8 @@ fn listed_records(view: &View, restarts: Restarts) -> Result<BTreeMap<String, En
 /// Returns a record's light queues with its offsets in them. A delayed message or a retry that lists light queues must
 /// have no offsets, and any other record that lists them must have offsets.
 fn names_and_offsets<'r>(record: &RecordView<'r>) -> Result<Vec<(&'r str, i64)>, String> {
-    let is_exempt = record.topic == "SCHEDULE_TOPIC_XXXX" || record.topic.starts_with("%RETRY%");
+    let is_exempt =
+        ["SCHEDULE_TOPIC_XXXX", "rmq_sys_wheel_timer"].contains(&record.topic) || record.topic.starts_with("%RETRY%");
     // A name with `$` belongs to a lite topic, which other simulations check.
     let list = record.property("INNER_MULTI_DISPATCH").filter(|list| list.starts_with("%LMQ%") && !list.contains('$'));
     match (list, record.property("INNER_MULTI_QUEUE_OFFSET")) {

@@ -19,7 +19,7 @@ use mqcontainer_protocol::ids::{QueueId, QueueOffset};
 use mqcontainer_protocol::record::{BodyCrc, RecordView};
 use mqcontainer_store::{ReadMode, ReadRequest, View};
 
-use crate::brokers::cluster::{Cluster, Coverage, Mode, config_with_small_files};
+use crate::brokers::cluster::{Cluster, Coverage, Member, Mode, config_with_small_files};
 use crate::brokers::damage::{self, DamagedGroup, Reference, Roles};
 use crate::brokers::load::TOPIC;
 use crate::disk::Crash;
@@ -104,12 +104,12 @@ where
     cluster.members.iter().for_each(|member| member.disk.set_used_ratio(None));
     cluster.processes.iter_mut().for_each(|process| process.down_until = 0);
     cluster.end_faults();
-    cluster.wait_until("a send succeeds", |_| has_send_after_faults(&ledger));
+    wait_with_operator(cluster, "a send succeeds", |_| has_send_after_faults(&ledger));
     if injects_damage {
         damage::repair(cluster, check_converged)?;
     }
     cluster.wait_until("the group has caught up", |_| has_caught_up());
-    converge(cluster);
+    wait_with_operator(cluster, "the logs converge", |cluster| check_converged(cluster).is_ok());
 
     let (ledger, group) = (ledger.borrow(), group.borrow());
     cluster.coverage.record_times("messages checked", ledger.len() as u64);
@@ -131,12 +131,11 @@ fn masters<M: Mode>(cluster: &Cluster<M>) -> Vec<usize> {
     (0..cluster.members.len()).filter(leads).collect()
 }
 
-/// Waits until the logs converge. A slave that was down while its master deleted consumed messages stops replicating, so
+/// Waits until `condition` holds. A slave that was down while its master deleted consumed messages stops replicating, so
 /// an operator does what its log advises.
-fn converge<M: Mode>(cluster: &mut Cluster<M>) {
-    let has_converged = |cluster: &Cluster<M>| check_converged(cluster).is_ok();
+fn wait_with_operator<M: Mode>(cluster: &mut Cluster<M>, description: &str, condition: impl Fn(&Cluster<M>) -> bool) {
     for _ in 0..cluster.members.len() {
-        cluster.wait_until("the logs converge", |it| has_converged(it) || slave_behind_retention(it).is_some());
+        cluster.wait_until(description, |it| condition(it) || slave_behind_retention(it).is_some());
         let Some(slave) = slave_behind_retention(cluster) else { return };
         cluster.coverage.record("resyncs of a slave behind retention");
         cluster.resync(slave);
@@ -144,11 +143,15 @@ fn converge<M: Mode>(cluster: &mut Cluster<M>) {
     panic!("a resync does not help: {}", M::describe(cluster));
 }
 
-/// Returns a replica that reports a divergence, and whose log ends before that of a master starts.
+/// Returns a replica that reports a divergence, and whose log ends before that of a master starts. A static slave learns
+/// this from a poll that is not simulated.
 fn slave_behind_retention<M: Mode>(cluster: &Cluster<M>) -> Option<usize> {
     let log_range = |member: usize| cluster.store(member).view().log_range();
     let master_start = masters(cluster).into_iter().map(|master| log_range(master).0).max()?;
-    let has_diverged = |member: usize| cluster.members[member].running.as_ref().is_some_and(|it| it.has_diverged());
+    let has_diverged = |member: usize| {
+        let Member { config, running, .. } = &cluster.members[member];
+        running.as_ref().is_some_and(|it| it.has_diverged() || !config.uses_elections() && log_range(member).1.0 > 0)
+    };
     (0..cluster.members.len()).find(|member| has_diverged(*member) && log_range(*member).1 < master_start)
 }
 

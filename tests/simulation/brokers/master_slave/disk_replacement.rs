@@ -72,11 +72,14 @@ impl World {
         };
         let missing =
             self.mode.load.acknowledged_from(log_start).filter(is_old_enough).map(|message| message.physical_offset);
-        // If the first record has zeros in its properties, dispatch waits until it is compared with the leader's. The log
-        // has the messages nevertheless.
+        // Dispatch waits at the leader's damage, and at a first record with zeros in its properties, until that is compared
+        // with another copy. The log has the later messages nevertheless.
         let view = self.store(member).view();
         let (start, end) = view.log_range();
-        let is_held_up = view.findings().iter().any(|it| it.kind == DamageKind::Suspect && it.range.start == start);
+        let is_held_up = view.findings().iter().any(|it| match it.kind {
+            DamageKind::Suspect => it.range.start == start,
+            kind => kind == DamageKind::Unidentified && it.range.start == view.dispatched(),
+        });
         let missing = missing.filter(|physical_offset| !is_held_up || *physical_offset >= end.0);
         let missing = missing.filter(|physical_offset| {
             !held.contains(physical_offset) && !self.mode.corruption.is_corrupt_at(*physical_offset)

@@ -12,7 +12,7 @@
 //! had delivered counts as delivered even if no slave has that copy.
 
 use mqcontainer_config::FlushDiskType;
-use mqcontainer_protocol::record::RecordHeader;
+use mqcontainer_protocol::record::{BLANK_SIZE, RecordHeader};
 use mqcontainer_replication::LinkEvent;
 
 use super::*;
@@ -99,7 +99,10 @@ impl World {
             let read = |member| self.read_log(member, at, usize::try_from(part_end - at).unwrap());
             if let [Some(leaders), Some(own)] = [leader, member].map(read) {
                 let mask = |bytes| self.mode.corruption.mask_corruption(at, bytes);
-                prefix::check(at.0, &mask(leaders), &mask(own))?;
+                // A follower that has cut its log after a filler writes a blank of its own into the leader's padding.
+                let is_padded = part_end.0 % segment == 0 && leaders.ends_with(&[0; BLANK_SIZE]);
+                let len = leaders.len() - if is_padded { BLANK_SIZE } else { 0 };
+                prefix::check(at.0, &mask(leaders)[..len], &mask(own))?;
             }
             at = part_end;
         }
