@@ -93,11 +93,14 @@ impl Election<'_> {
             group.is_in_sync_unknown || replica.confirmed > Some(longest) || has_later_epoch(replica.id)
         });
         let mut awaited = group.in_sync.iter().copied().chain(may_have_more.map(|replica| replica.id));
-        // A replica that does not know the origin of its log reports itself as a learner just after its start.
-        let is_back = |it: &Heartbeat| it.log_end <= longest || !it.report_satisfies(|report| report.learner);
+        let knows_epoch = |it: &Heartbeat| !it.report_satisfies(|report| report.known_epoch != group.master_epoch);
+        // A replica that does not know the origin of its log reports itself as a learner just after its start. Such a
+        // heartbeat may arrive late, when its sender has become the master.
+        let is_back = |it: &Heartbeat| {
+            knows_epoch(it) && (it.log_end <= longest || !it.report_satisfies(|report| report.learner))
+        };
         let all_are_back = awaited.all(|id| self.liveness.live_heartbeat(id, self.context.now).is_some_and(is_back));
-        let all_stopped_writing = contenders()
-            .all(|(_, heartbeat)| !heartbeat.report_satisfies(|report| report.known_epoch != group.master_epoch));
+        let all_stopped_writing = contenders().all(|(_, heartbeat)| knows_epoch(heartbeat));
         let best = contenders()
             .filter(|(_, heartbeat)| heartbeat.log_end == longest && heartbeat.is_connected(self.context.now))
             .max_by_key(|candidate| (is_member(&candidate.0), self.rank(candidate)));

@@ -137,6 +137,21 @@ fn an_operator_cannot_make_a_learner_the_first_master() {
 }
 
 #[test]
+fn a_late_heartbeat_from_before_a_member_joined_does_not_show_that_its_log_is_short() {
+    let mut world = World::with_group(1, 1, &[NATIVE_HEARTBEAT; 2]);
+    world.kill_replica(2);
+    world.replica(1).heartbeat_fields =
+        "life=2 knownEpoch=2 spentEpoch=1 inDoubt=true epoch=1 maxOffset=100".to_owned();
+    world.advance(20_000);
+    *world.replica(2) = Default::default();
+    world.replica(2).heartbeat_fields = "life=1 knownEpoch=0 spentEpoch=0 asyncLearner=true".to_owned();
+    world.advance(10_000);
+    assert_eq!(world.master(), None);
+    world.replica(2).heartbeat_fields = "life=1 knownEpoch=2 spentEpoch=1 epoch=1 maxOffset=200".to_owned();
+    wait_until_elected(&mut world, 2);
+}
+
+#[test]
 fn suspected_log_loss_makes_election_wait_for_all_replicas() {
     let mut world = World::with_group(1, 1, &[NATIVE_HEARTBEAT; 2]);
     world.kill_replica(2);
