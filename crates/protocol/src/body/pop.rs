@@ -147,6 +147,9 @@ pub struct CheckpointExtras<'a> {
     /// The queue offset from which the group's next pop reads.
     #[serde(rename = "next")]
     pub next_pop_offset: i64,
+    /// For ordered consumption: the group's offset may be past these messages although they are unacknowledged.
+    #[serde(rename = "passed", skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_passed: bool,
     /// A lower bound for the commit log offsets of the checkpoint's messages.
     #[serde(rename = "physical")]
     pub min_physical_offset: i64,

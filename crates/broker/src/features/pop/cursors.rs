@@ -205,8 +205,10 @@ impl PopService {
                 self.leases.remove_cursor(&queue);
             } else {
                 (cursor.next, cursor.committed) = (cursor.next.max(committed.unwrap_or_default()), committed);
-                let finished_offsets: Vec<_> =
+                let mut finished_offsets: Vec<_> =
                     cursor.pinned_offsets().take_while(|offset| Some(*offset) < committed).collect();
+                finished_offsets
+                    .retain(|offset| self.leases.find(&queue, *offset).is_some_and(|(_, it, _)| !it.may_be_passed));
                 finished_offsets.into_iter().for_each(|offset| self.end_lease(&queue, offset));
                 // Messages of this queue may have been copied to a retry topic, and the copies may not be durable yet.
                 // The offset is therefore not committed before the next commit round.

@@ -54,6 +54,7 @@ impl PopService {
         };
         let checkpoint = Checkpoint {
             attempt_id: existing.attempt_id.clone(),
+            may_be_passed: existing.may_be_passed,
             ..Checkpoint::new(key, SmallVec::from([lease]), cx.broker.time.steady)
         };
         if let Some(previous_key) = self.leases.release(queue, offset) {

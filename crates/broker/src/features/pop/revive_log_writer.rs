@@ -17,7 +17,7 @@ use mqcontainer_store::{Append, NewMessage};
 use smallvec::SmallVec;
 
 use super::inflight::records::{self, RecordBuilder};
-use super::inflight::{Checkpoint, CheckpointId, CheckpointKey, GroupQueue};
+use super::inflight::{Checkpoint, CheckpointId, CheckpointKey, GroupQueue, Lease};
 use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::service::PopService;
 use super::timer_records::to_timer_message;
@@ -123,6 +123,11 @@ impl ReviveWriteBuffer {
 impl PopService {
     /// Puts the checkpoint's messages in flight, ending any leases that they had before.
     pub(crate) fn add_checkpoint(&mut self, mut checkpoint: Checkpoint) {
+        let was_passable = |lease: &Lease| {
+            let previous = self.leases.find(&checkpoint.key.queue, lease.offset);
+            previous.is_some_and(|(_, previous, _)| !previous.pins_offset || previous.may_be_passed)
+        };
+        checkpoint.may_be_passed |= checkpoint.key.is_ordered && checkpoint.leases.iter().any(was_passable);
         checkpoint.leases.iter().for_each(|lease| self.end_lease(&checkpoint.key.queue, lease.offset));
         match self.can_write {
             true => checkpoint.set_revive_position(self.revive_log.next_offset(DEFAULT_REVIVE_QUEUE)),

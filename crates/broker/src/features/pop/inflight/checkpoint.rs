@@ -111,6 +111,9 @@ pub(crate) struct Checkpoint {
     /// Whether the group's committed offset must not pass these messages. It is set for ordered messages, and for a
     /// checkpoint that is not in the commit log, whose messages would otherwise be skipped after a crash.
     pub(crate) pins_offset: bool,
+    /// Whether the committed offset may be past these pinned messages nevertheless, because an unordered pop delivered them
+    /// first. Otherwise such an offset proves that they were acknowledged.
+    pub(crate) may_be_passed: bool,
 }
 
 impl Checkpoint {
@@ -120,6 +123,7 @@ impl Checkpoint {
         Checkpoint {
             phase: Phase::Invisible(now.plus(key.invisible_time)),
             pins_offset: key.is_ordered,
+            may_be_passed: false,
             key,
             leases,
             skips_attempt_count: false,

@@ -76,6 +76,7 @@ impl RecordBuilder<'_> {
                 lease.retention_copy_offset.map(|copy| copy.0)
             }),
             is_ack_deferred: checkpoint.is_ack_deferred,
+            may_be_passed: checkpoint.may_be_passed,
             next_pop_offset: next.0,
             min_physical_offset: checkpoint.min_physical_offset().0,
             redeliveries: values_unless_all_default(leases, 0, |lease| lease.redeliveries),
@@ -312,6 +313,7 @@ fn parse_checkpoint(key: CheckpointKey, body: ReviveBody<'_>, record: &RecordVie
         skips_attempt_count: body.suspended.unwrap_or(false),
         attempt_id: extras.attempt_id.as_deref().map(Arc::from),
         acks_due_by,
+        may_be_passed: extras.may_be_passed,
         ..Checkpoint::new(key, leases, now.steady)
     };
     if extras.is_ack_deferred { checkpoint.with_deferred_ack() } else { checkpoint }

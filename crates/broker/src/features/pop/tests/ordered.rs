@@ -5,6 +5,7 @@
 
 use super::*;
 use crate::features::pop::PopState;
+use crate::features::pop::inflight::Phase;
 
 /// The header fields of an ordered pop of at most two messages.
 const ORDERED_MAX_TWO: &[(&str, &str)] = &[("order", "true"), ("maxMsgNums", "2")];
@@ -52,6 +53,21 @@ fn offset_reset_unblocks_the_queue_and_late_acks_do_not_move_the_offset() {
         popped.iter().for_each(|popped| ack(test_broker, popped));
         assert_eq!(consumer_offset(test_broker), reset_offset.parse().ok());
     }
+}
+
+#[test]
+fn a_message_that_the_offset_has_passed_stays_in_flight_after_a_restart() {
+    let test_broker = &mut broker("", &["a"]);
+    pop(test_broker, &[]);
+    advance_in_steps(test_broker, INVISIBLE_MILLIS - 1_000);
+    // As if a full disk had refused the copy for the retry topic.
+    let leases = &mut test_broker.machine.core.pop.service.as_mut().unwrap().leases;
+    leases.update(leases.next_to_expire().unwrap().1, |checkpoint| checkpoint.phase = Phase::Visible);
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_ALL)), "a'");
+    assert_eq!(consumer_offset(test_broker), Some(1));
+    restart(test_broker, Offsets::Kept);
+    advance_in_steps(test_broker, INVISIBLE_MILLIS + 250);
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_ALL)), "a''");
 }
 
 #[test]
