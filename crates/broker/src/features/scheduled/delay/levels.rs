@@ -497,14 +497,19 @@ impl Delays {
         assert!(level.is_reading, "a read finished while the level was not reading");
         level.is_reading = false;
         level.next = next;
+        level.due = due.unwrap_or_default();
+        // Skipped entries have no flush to wait for. They must not wait for the deliveries after them either, which a full
+        // disk refuses until their file is deleted.
+        let skipped_end = offsets_in_delivery.first().copied().unwrap_or(next);
+        let has_skipped = level.deliveries_in_flight == 0
+            && level.pending_deliveries.is_empty()
+            && level.durable_offset < skipped_end;
+        if has_skipped {
+            level.advance_durable(skipped_end);
+        }
         level.deliveries_in_flight += offsets_in_delivery.len();
         level.pending_deliveries.extend(offsets_in_delivery.iter().map(|offset| (*offset, None)));
-        level.due = due.unwrap_or_default();
-        if level.deliveries_in_flight == 0 && level.pending_deliveries.is_empty() && level.durable_offset < next {
-            // Entries without a readable record were skipped, so there is no flush to wait for.
-            level.advance_durable(next);
-            self.changes.record_change();
-        }
+        self.changes.record_change_if(has_skipped);
     }
 
     /// Records that the copy of the message at `offset` was appended and ends at commit log offset `end`.
@@ -628,6 +633,15 @@ mod tests {
         delays.on_read_done(2, QueueOffset(0), &[], Some(at(9_000)));
         assert_eq!(delays.next_deadline(), Some(Moment(1_050)));
         assert_eq!(delays.start_due_reads(at(1_050)), [(1, QueueOffset(1))]);
+    }
+
+    #[test]
+    fn skipped_messages_are_saved_although_the_next_delivery_fails() {
+        let mut delays = delays(r#"{"offsetTable":{}}"#);
+        delays.start_due_reads(at(0));
+        delays.on_read_done(1, QueueOffset(3), &[QueueOffset(2)], None);
+        delays.on_delivery_failed(at(50), 1, QueueOffset(2));
+        assert_eq!((durable(&delays), delays.is_dirty()), (vec![2, 0], true));
     }
 
     #[test]
