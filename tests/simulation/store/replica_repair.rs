@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use mqcontainer_config::FlushDiskType;
 use mqcontainer_env::{Disk as _, OpenMode};
 use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use mqcontainer_store::{AppendError, CommitOffsetSource, DamageStatus, Event, ReadError, ReadMode, ReadRequest};
+use mqcontainer_store::{
+    AppendError, CommitOffsetSource, DamageKind, DamageStatus, Event, ReadError, ReadMode, ReadRequest,
+};
 
 use crate::disk::Crash;
 use crate::runner;
@@ -301,6 +303,35 @@ fn a_damaged_checksum_is_suspected_after_other_damage() {
         repair(slave, master);
         assert_whole(slave, master);
     }
+}
+
+#[test]
+fn a_listed_record_stays_damaged_after_a_power_failure_before_the_first_checkpoint() {
+    let master = &mut CHECKSUMMED.master();
+    let slave = &CHECKSUMMED.slave_of(master);
+    master.stop();
+    master.open();
+    master.crash(Crash::Process);
+    flip_bit(master, 4, FLAG_AT, 0);
+    let damaged = master.disk.content(&log_file(0)).unwrap();
+    master.disk.delete_durably(&path("checkpoint"));
+    master.open();
+    assert_eq!(master.view().findings()[0].kind, DamageKind::Unidentified);
+    // As if the power had failed after the start listed the record, and before it wrote the placeholder.
+    master.crash(Crash::Power);
+    overwrite(master, 0, &damaged);
+    forget_checksummed_ranges(master);
+    master
+        .disk
+        .paths()
+        .iter()
+        .filter(|file| **file == path("checkpoint"))
+        .for_each(|it| master.disk.delete_durably(it));
+    master.open();
+    master.run_until_idle();
+    assert!(read(master, "t0", 4).is_err_and(|error| error.is_awaiting_repair()));
+    repair(master, slave);
+    assert_whole(master, slave);
 }
 
 #[test]

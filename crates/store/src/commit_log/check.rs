@@ -139,7 +139,18 @@ impl CommitLog {
         // No earlier record shows whether the first one had a checksum. Where none are in use, a client has sent whatever
         // looks like the remains of one.
         let may_start_checksums = position == self.start() && (writes_checksums || !self.checksummed.is_empty());
-        let finding = match checksum::verify(record.bytes) {
+        let checksum = checksum::verify(record.bytes);
+        // The run that listed the record knew of its checksum, which a power failure may have made this one forget.
+        if checksum == Checksum::Mismatch
+            && (may_start_checksums || self.may_follow_checksum(position))
+            && self
+                .damage
+                .at(position)
+                .is_some_and(|it| matches!(it.kind, DamageKind::Corrupt | DamageKind::Unidentified))
+        {
+            self.checksummed.add(range.clone());
+        }
+        let finding = match checksum {
             _ if replaces_messages(record) => DamagedRange::new(DamageKind::Unidentified, range).inherited(),
             Checksum::Valid => return self.checksummed.add(range),
             Checksum::Mismatch if self.checksummed.covers(position) => {
