@@ -243,7 +243,13 @@ impl World {
     /// leader.
     pub(super) fn sync_metadata_from(&mut self, source: usize, member: usize) {
         let leads = self.members[source].running.as_ref().is_some_and(RunningBroker::is_leader);
-        if !leads || !self.processes[member].is_up || source == member || self.mode.metadata.is_disabled {
+        if !leads || !self.processes[member].is_up || source == member {
+            return;
+        }
+        // An empty member cannot replicate without the tables once the leader has deleted the start of its log.
+        let needs_tables = self.view(member).is_some_and(|view| view.log_range().1.0 == 0)
+            && self.store(source).view().log_range().0.0 > 0;
+        if self.mode.metadata.is_disabled && !needs_tables {
             return;
         }
         self.coverage.record("metadata tables fetched");

@@ -349,7 +349,7 @@ impl World {
     pub fn wipe(&mut self, index: usize, keeps_directory: bool) {
         let Some(leader) = self.leader.filter(|leader| *leader != index) else { return };
         // A new replica knows only the bucket, so it must wait until the leader has moved its directory there.
-        let is_moving = self.uses_bucket && self.members[leader].has_local_data();
+        let is_moving = self.uses_bucket && self.has_objects_to_move(leader);
         if self.members[leader].is_incomplete() || is_moving || self.members[index].is_in_step() {
             return;
         }
@@ -364,6 +364,21 @@ impl World {
         self.coverage.record("replicas wiped");
         self.trace(|| format!("n{index} is wiped"));
         self.start(index);
+    }
+
+    /// Returns whether a member's directory has objects that belong into the bucket. An upload of truncated records, which
+    /// a state in the bucket lists as excluded, stays where it is.
+    fn has_objects_to_move(&self, member: usize) -> bool {
+        let network = self.network.state();
+        let states = network.objects.iter().filter(|(name, _)| name.starts_with("state/"));
+        let excluded_in = |content: &[u8]| {
+            let mut state: serde_json::Value =
+                serde_json::from_str(str::from_utf8(content).ok()?.split_once('\n')?.1).ok()?;
+            serde_json::from_value::<Vec<String>>(state["excluded"].take()).ok()
+        };
+        let excluded = Vec::from_iter(states.filter_map(|(_, state)| excluded_in(&state.content)).flatten());
+        let is_excluded = |object: &str| excluded.iter().any(|upload| object.replace('/', "-").contains(upload));
+        self.members[member].archive_directory().list("data").unwrap().iter().any(|object| !is_excluded(&object.name))
     }
 
     fn append(&mut self, message: NewMessage) -> Appended {
