@@ -121,8 +121,8 @@ impl World {
         self.coverage.record_if(crash == Crash::Power, "power failures");
         self.crash(member, crash);
         self.members[member].down_until = self.now + self.rng.between(0, 20_000);
-        // Only the consume queue knows the max offset of a queue whose last message the log has lost.
-        if self.rng.percent(60) && !self.members[member].has_lost_records {
+        // Only the consume queue knows the max offset of a queue whose last message the log has lost, or may still lose.
+        if self.rng.percent(60) && !self.members[member].has_lost_records && !self.may_lose_a_whole_queue(member) {
             self.trace(|| format!("n{member} loses its queues"));
             self.members[member].disk.remove_dir(&path("consumequeue")).unwrap();
             self.coverage.record("queues rebuilt");

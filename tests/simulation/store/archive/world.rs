@@ -242,6 +242,15 @@ impl World {
         network.leader = self.leader;
     }
 
+    /// Returns whether a failover can still remove all that a member's log has of a queue whose first messages have expired.
+    pub fn may_lose_a_whole_queue(&self, member: usize) -> bool {
+        let log_start = self.members[member].log_start.unwrap_or_default();
+        let mut seen = BTreeSet::new();
+        let retained = self.history.messages.iter().filter(|message| message.position >= log_start);
+        let mut firsts = retained.filter(|message| seen.insert((message.topic, message.queue)));
+        firsts.any(|first| first.offset.0 > 0 && first.position >= self.stable_end)
+    }
+
     fn raise_stable_end(&mut self) {
         self.stable_end = self.members.iter().filter_map(|it| it.log_start).fold(self.stable_end, Ord::max);
     }
