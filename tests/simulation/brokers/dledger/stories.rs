@@ -26,8 +26,7 @@ impl World {
         (story.mode.metadata.is_disabled, story.is_fault_phase) = (true, false);
         story.await_leader();
         story.advance(500);
-        let body = br#"{"groupName":"g"}"#.to_vec().into();
-        story.call_leader(Command { body, ..command(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[]) });
+        story.create_group("g");
         story.create_topic();
         story
     }
@@ -70,6 +69,11 @@ impl World {
         let response = self.await_response(&slot);
         assert_eq!(response.code, response::SUCCESS, "{:?}", response.remark);
         response
+    }
+
+    fn create_group(&mut self, name: &str) {
+        let body = format!(r#"{{"groupName":"{name}"}}"#).into_bytes().into();
+        self.call_leader(Command { body, ..command(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[]) });
     }
 
     fn create_topic(&mut self) {
@@ -245,6 +249,37 @@ fn an_old_topic_deletion_keeps_the_consumer_offsets_of_the_recreated_topic() {
     story.elect_leader_without_checkpoint();
     story.advance(1_000);
     assert_eq!(story.pop(), 0);
+}
+
+#[test]
+fn a_topic_deletion_that_the_saved_tables_contain_removes_the_older_offsets() {
+    let mut story = World::calm(None);
+    story.send(None);
+    story.call_leader(skip());
+    // The leader fails before it logs the removal of the offsets. Its successor has no offsets to remove.
+    story.advance(1_000);
+    let leader = story.hold_jobs_of_leader();
+    story.submit(leader, command(request::DELETE_TOPIC_IN_BROKER, &[("topic", &TOPIC)]));
+    story.advance(100);
+    story.stop([leader]);
+    story.release_events();
+    story.await_successor(leader);
+    // Both saved tables and a checkpoint then cover the deletion.
+    story.create_topic();
+    story.create_group("other");
+    story.send(None);
+    story.release(leader);
+    story.advance(90_000);
+    for member in 0..MEMBERS {
+        story.crash(member, Crash::Process);
+        let node = &story.members[member];
+        let file = node.config.store.config_dir().join(MetadataFile::offsets(&node.config.store).file_name());
+        node.disk.delete_durably(&file);
+        node.disk.delete_durably(&file.with_added_extension("bak"));
+    }
+    story.heal_cluster();
+    story.advance(10_000);
+    assert_eq!(story.pop(), 1);
 }
 
 #[test]

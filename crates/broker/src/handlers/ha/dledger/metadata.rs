@@ -454,7 +454,9 @@ pub(crate) fn replay_metadata(
     metadata.groups.enable_undo_log(end);
     let consumer_offsets_position = init_offsets_position(consumer_state, end);
     let tables_position = metadata.topics.committed_position().min(metadata.groups.committed_position());
-    let start = ReplayCursor::at(&context.view, tables_position, consumer_offsets_position)?;
+    // A deletion that the saved tables already contain must still remove the topic from older offsets.
+    let changes_position = tables_position.min(consumer_offsets_position);
+    let start = ReplayCursor::at(&context.view, changes_position, consumer_offsets_position)?;
     let mut next = Some(start);
     while let Some(cursor) = next {
         let chunk = cursor.read_chunk(&context.view)?;
