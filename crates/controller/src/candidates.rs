@@ -95,7 +95,7 @@ impl Election<'_> {
         let mut awaited = group.in_sync.iter().copied().chain(may_have_more.map(|replica| replica.id));
         let knows_epoch = |it: &Heartbeat| !it.report_satisfies(|report| report.known_epoch != group.master_epoch);
         // A replica that does not know the origin of its log reports itself as a learner just after its start. Such a
-        // heartbeat may arrive late, when its sender has become the master.
+        // heartbeat may arrive late, when its sender has become the master, so only one with the current epoch counts.
         let is_back = |it: &Heartbeat| {
             knows_epoch(it) && (it.log_end <= longest || !it.report_satisfies(|report| report.learner))
         };

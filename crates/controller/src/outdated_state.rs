@@ -58,9 +58,10 @@ impl Election<'_> {
     }
 
     /// Trusts the SyncStateSet again if its master is still running. Only that master can have changed the set, and
-    /// `adopt_newer_assignment` has taken over what it knows.
+    /// `adopt_newer_assignment` has taken over what it knows, provided that it is connected.
     pub(super) fn trust_set_of_running_master(&mut self) {
-        if self.has_running_master() {
+        let heartbeat = self.group.master_id().and_then(|id| self.liveness.heartbeats.get(&id));
+        if self.has_running_master() && heartbeat.is_some_and(|heartbeat| heartbeat.is_connected(self.context.now)) {
             self.group.is_in_sync_unknown = false;
         }
     }

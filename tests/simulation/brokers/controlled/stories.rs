@@ -523,6 +523,26 @@ fn controllers_in_copied_directories_wait_for_all_replicas_unless_the_master_run
     }
 }
 
+#[test]
+fn controllers_in_copied_directories_do_not_trust_a_master_that_dies_before_they_lead() {
+    let mut world = World::calm(Scenario { controllers: 3, ..Scenario::calm(&[3]) });
+    let [master, behind, other] = world.roles();
+    world.advance(SAVE_MILLIS);
+    let state_files = world.back_up_controllers();
+    world.stop([behind, other]);
+    world.advance(LONG_MILLIS);
+    world.restore_controllers(recognized_as_copies(state_files));
+    // One Controller hears the master, but cannot lead alone.
+    let late_controllers = Vec::from_iter(world.controller_processes().skip(1));
+    world.stop(late_controllers.clone());
+    world.advance(LONG_MILLIS);
+    // No heartbeat reports these messages.
+    world.send(1);
+    world.stop([master]);
+    late_controllers.into_iter().for_each(|controller| world.release(controller));
+    world.assert_waits_for(behind, &[master, other]);
+}
+
 /// Restarts a replica that nobody can connect to afterwards, although it reaches all others.
 fn restart_unreachable(world: &mut World, broker: usize) {
     world.stop([broker]);
