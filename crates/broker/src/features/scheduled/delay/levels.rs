@@ -81,6 +81,8 @@ struct Level {
     deliveries_in_flight: usize,
     /// The first message whose delivery failed. The level resumes there once all running deliveries have finished.
     first_failed: Option<QueueOffset>,
+    /// Whether the role has changed during a read or delivery. The level returns to `durable_offset` once it is idle.
+    must_rewind: bool,
 }
 
 impl Level {
@@ -156,6 +158,13 @@ impl Level {
             self.due = now.plus(RETRY_MILLIS);
             self.pending_deliveries.retain(|(offset, _)| *offset < first);
         }
+        self.rewind_if_idle();
+    }
+
+    fn rewind_if_idle(&mut self) {
+        if self.must_rewind && self.is_idle() {
+            (self.next, self.must_rewind) = (self.durable_offset, false);
+        }
     }
 
     /// Removes the oldest pending delivery if its copy is flushed and no earlier message must be retried. Returns
@@ -164,8 +173,10 @@ impl Level {
         let Some((offset, Some(end))) = self.pending_deliveries.front().copied() else { return false };
         let is_durable = end <= flushed && self.first_failed.is_none_or(|failed| offset < failed);
         if is_durable {
-            self.advance_durable(offset + 1);
             self.pending_deliveries.pop_front();
+            // The messages up to the next delivery were skipped, and would otherwise keep their file from retention.
+            let skipped_end = self.pending_deliveries.front().map_or(self.next, |(next, _)| *next);
+            self.advance_durable(skipped_end.max(offset + 1));
         }
         is_durable
     }
@@ -324,15 +335,14 @@ impl Delays {
         std::mem::take(&mut self.lowered_from).into_iter().any(|(queue, offset)| offset > end_of(queue))
     }
 
-    /// Moves each idle level back to its durable offset when this broker becomes master or steps down. Later messages
+    /// Moves each level back to its durable offset when this broker becomes master or steps down. Later messages
     /// must be delivered again, because their copies may be lost in the failover or may never have been written here.
-    /// Reads and deliveries in progress still complete.
+    /// Reads and deliveries in progress complete first, but their progress is not saved.
     pub(crate) fn rewind_to_durable(&mut self) {
         for level in &mut self.levels {
             level.pending_deliveries.clear();
-            if level.is_idle() {
-                level.next = level.durable_offset;
-            }
+            level.must_rewind = true;
+            level.rewind_if_idle();
         }
     }
 
@@ -498,8 +508,12 @@ impl Delays {
         level.is_reading = false;
         level.next = next;
         level.due = due.unwrap_or_default();
-        // Skipped entries have no flush to wait for. They must not wait for the deliveries after them either, which a full
-        // disk refuses until their file is deleted.
+        if level.must_rewind {
+            level.deliveries_in_flight += offsets_in_delivery.len();
+            return level.rewind_if_idle();
+        }
+        // Skipped entries have no flush to wait for. They must not wait for the later deliveries either, which a full disk
+        // refuses until the file with the skipped entries is deleted.
         let skipped_end = offsets_in_delivery.first().copied().unwrap_or(next);
         let has_skipped = level.deliveries_in_flight == 0
             && level.pending_deliveries.is_empty()
@@ -642,6 +656,32 @@ mod tests {
         delays.on_read_done(1, QueueOffset(3), &[QueueOffset(2)], None);
         delays.on_delivery_failed(at(50), 1, QueueOffset(2));
         assert_eq!((durable(&delays), delays.is_dirty()), (vec![2, 0], true));
+    }
+
+    #[test]
+    fn skipped_messages_after_the_last_delivery_are_saved_with_it() {
+        let mut delays = delays(r#"{"offsetTable":{}}"#);
+        delays.start_due_reads(at(0));
+        delays.on_read_done(1, QueueOffset(3), &[QueueOffset(0)], None);
+        delays.on_delivered(at(50), 1, QueueOffset(0), PhysicalOffset(100));
+        delays.on_flushed(PhysicalOffset(100));
+        assert_eq!(durable(&delays), [3, 0]);
+    }
+
+    #[test]
+    fn a_read_that_spans_a_change_of_role_does_not_save_an_unconfirmed_delivery() {
+        for later_deliveries in [&[][..], &[QueueOffset(1)]] {
+            let mut delays = delays(r#"{"offsetTable":{2:3}}"#);
+            delays.start_due_reads(at(0));
+            delays.on_read_done(1, QueueOffset(1), &[QueueOffset(0)], None);
+            delays.on_delivered(at(50), 1, QueueOffset(0), PhysicalOffset(100));
+            assert_eq!(delays.start_due_reads(at(50)), [(1, QueueOffset(1))]);
+            delays.rewind_to_durable();
+            delays.on_read_done(1, QueueOffset(1 + later_deliveries.len() as i64), later_deliveries, None);
+            later_deliveries.iter().for_each(|offset| delays.on_delivered(at(60), 1, *offset, PhysicalOffset(200)));
+            delays.on_flushed(PhysicalOffset(200));
+            assert_eq!((durable(&delays), delays.start_due_reads(at(60))), (vec![0, 3], vec![(1, QueueOffset(0))]));
+        }
     }
 
     #[test]
