@@ -102,8 +102,14 @@ impl PopService {
         let Some(offset) = cx.offsets.committed(&queue.topic_group, queue.id) else { return self.drop_cursor(queue) };
         let cursor = self.leases.cursor_mut(queue);
         (cursor.next, cursor.committed) = (offset.max(QueueOffset(0)), Some(offset));
-        let pinned = cursor.pinned_offsets().filter(|offset| *offset >= keep_before).collect();
+        let mut pinned: Vec<_> = cursor.pinned_offsets().filter(|offset| *offset >= keep_before).collect();
+        pinned.retain(|pinned| *pinned >= offset || !self.may_be_passed(queue, *pinned));
         self.reset_queue_state(queue, pinned);
+    }
+
+    /// Returns whether a pinned message stays in flight although the committed offset is past it.
+    fn may_be_passed(&self, queue: &GroupQueue, offset: QueueOffset) -> bool {
+        self.leases.find(queue, offset).is_some_and(|(_, checkpoint, _)| checkpoint.may_be_passed)
     }
 
     fn drop_cursor(&mut self, queue: &GroupQueue) {
@@ -207,8 +213,7 @@ impl PopService {
                 (cursor.next, cursor.committed) = (cursor.next.max(committed.unwrap_or_default()), committed);
                 let mut finished_offsets: Vec<_> =
                     cursor.pinned_offsets().take_while(|offset| Some(*offset) < committed).collect();
-                finished_offsets
-                    .retain(|offset| self.leases.find(&queue, *offset).is_some_and(|(_, it, _)| !it.may_be_passed));
+                finished_offsets.retain(|offset| !self.may_be_passed(&queue, *offset));
                 finished_offsets.into_iter().for_each(|offset| self.end_lease(&queue, offset));
                 // Messages of this queue may have been copied to a retry topic, and the copies may not be durable yet.
                 // The offset is therefore not committed before the next commit round.

@@ -3,6 +3,8 @@
 //! Expected results list message bodies, with one apostrophe per failed attempt: `b' c` is the second attempt of `b`
 //! and the first of `c`. Response code 208 is NO_MESSAGE, which rejects a stale receipt handle.
 
+use mqcontainer_protocol::ids::QueueOffset;
+
 use super::*;
 use crate::features::pop::PopState;
 use crate::features::pop::inflight::Phase;
@@ -55,9 +57,10 @@ fn offset_reset_unblocks_the_queue_and_late_acks_do_not_move_the_offset() {
     }
 }
 
-#[test]
-fn a_message_that_the_offset_has_passed_stays_in_flight_after_a_restart() {
-    let test_broker = &mut broker("", &["a"]);
+/// Returns a broker whose offset has passed the message `a`, which an ordered pop has redelivered.
+fn broker_with_passed_message() -> TestBroker {
+    let mut owned = broker("", &["a"]);
+    let test_broker = &mut owned;
     pop(test_broker, &[]);
     advance_in_steps(test_broker, INVISIBLE_MILLIS - 1_000);
     // As if a full disk had refused the copy for the retry topic.
@@ -65,7 +68,23 @@ fn a_message_that_the_offset_has_passed_stays_in_flight_after_a_restart() {
     leases.update(leases.next_to_expire().unwrap().1, |checkpoint| checkpoint.phase = Phase::Visible);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_ALL)), "a'");
     assert_eq!(consumer_offset(test_broker), Some(1));
+    owned
+}
+
+#[test]
+fn a_message_that_the_offset_has_passed_stays_in_flight_after_a_restart() {
+    let test_broker = &mut broker_with_passed_message();
     restart(test_broker, Offsets::Kept);
+    advance_in_steps(test_broker, INVISIBLE_MILLIS + 250);
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_ALL)), "a''");
+}
+
+#[test]
+fn a_message_that_the_offset_has_passed_stays_in_flight_when_a_pull_consumer_commits() {
+    let test_broker = &mut broker_with_passed_message();
+    test_broker.produce("t", 0, "b", "");
+    let now = test_broker.now.wall;
+    test_broker.machine.core.consumer_state.offsets.commit(now, "t", "g", QueueId(0), QueueOffset(2));
     advance_in_steps(test_broker, INVISIBLE_MILLIS + 250);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_ALL)), "a''");
 }
