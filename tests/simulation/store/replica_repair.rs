@@ -252,6 +252,19 @@ fn readers_wait_at_the_first_message_of_a_queue_whose_second_is_repaired_first()
 }
 
 #[test]
+fn a_suspected_offset_in_the_first_record_does_not_move_the_start_of_its_queue() {
+    let master = &mut CHECKSUMMED.master();
+    let healthy = &CHECKSUMMED.slave_of(master);
+    master.crash(Crash::Power);
+    flip_bit(master, 0, QUEUE_OFFSET_AT + 2, 7);
+    forget_checksummed_ranges(master);
+    rebuild(master);
+    assert!(read(master, "t0", 0).is_err_and(|error| error.is_awaiting_repair()));
+    repair(master, healthy);
+    assert_whole(master, healthy);
+}
+
+#[test]
 fn readers_wait_at_the_first_messages_of_a_queue_after_a_second_replay() {
     let master = &mut REPLICATED.master();
     let healthy = &REPLICATED.slave_of(master);

@@ -48,10 +48,14 @@ pub(super) fn decide(log: &CommitLog, sequence: &Sequence, record: &RecordView<'
     }
     let position = record.physical_offset;
     let finding = log.damage.at(position);
+    let checksum = checksum::verify(record.bytes);
+    let puts_header_in_doubt = |kind: DamageKind| {
+        kind == DamageKind::Unidentified || kind == DamageKind::Suspect && checksum == Checksum::Mismatch
+    };
     let evidence = Evidence {
         is_trusted: found.0 == 0 && log.may_be_from_java(position) && !is_lost_message_placeholder(record)
-            || checksum::verify(record.bytes) == Checksum::Valid,
-        awaits_repair: finding.is_some_and(|it| it.kind == DamageKind::Unidentified && it.awaits_repair()),
+            || checksum == Checksum::Valid,
+        awaits_repair: finding.is_some_and(|it| puts_header_in_doubt(it.kind) && it.awaits_repair()),
         missing_entries_max: log.damage.missing_entries_max(&since_last_entry(log, sequence, position)),
     };
     let step = if is_valid_offset(found) { sequence.step(found.0, evidence) } else { Step::Hold };
