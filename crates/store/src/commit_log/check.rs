@@ -140,7 +140,7 @@ impl CommitLog {
         // looks like the remains of one.
         let may_start_checksums = position == self.start() && (writes_checksums || !self.checksummed.is_empty());
         let checksum = checksum::verify(record.bytes);
-        // The run that listed the record knew of its checksum, which a power failure may have made this one forget.
+        // An earlier run listed the record because it knew of its checksum. A power failure may have erased that knowledge.
         if checksum == Checksum::Mismatch
             && (may_start_checksums || self.may_follow_checksum(position))
             && self

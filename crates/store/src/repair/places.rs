@@ -131,7 +131,7 @@ impl RepairTarget<'_> {
             if !(self.is_in_place(record, place)? || self.is_free_for(&queue, place, entry)?) {
                 continue;
             }
-            // Findings are repaired in any order.
+            // Findings are repaired in any order, so earlier messages of this queue may still be damaged.
             let missing = jumps::missing_in_damage(self.reader.log, &queue, place.offset.0, record.physical_offset);
             if jumps::needs_leading_blanks(self.reader.log, &queue, missing) {
                 let first = place.offset + -missing.min(GAP_UNITS_MAX);

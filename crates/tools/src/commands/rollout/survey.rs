@@ -93,7 +93,7 @@ async fn for_all<'a, T>(
     if problems.is_empty() { Ok(values) } else { Err(unchanged(&describe_problems(&problems))) }
 }
 
-/// States each problem once, with the hosts that have it. All of them report a mistake in the cluster file.
+/// States each problem once, with the hosts that have it. Every host reports a mistake in the cluster file, for example.
 fn describe_problems(problems: &[(&str, String)]) -> String {
     let mut hosts_by_problem: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (host, problem) in problems {
