@@ -10,6 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::format::names::{ArchiveId, UploadName};
+use super::format::state::SavedFloors;
 
 /// The most bytes of an object in one response.
 pub(super) const READ_BYTES_MAX: u64 = 4 << 20;
@@ -47,7 +48,7 @@ pub(super) enum Request {
         /// The ids of a follower that is no copy. They tell a restored master that it has rejoined their installation.
         #[serde(default)]
         ids: BTreeSet<ArchiveId>,
-        /// Whether the response should name the archived topics.
+        /// Whether the response should have the archived topics and the saved floors.
         #[serde(default)]
         wants_topics: bool,
     },
@@ -69,6 +70,8 @@ pub(super) struct Summary {
     /// The id of its original, while the replica is a copy.
     pub(super) original_id: Option<ArchiveId>,
     pub(super) topics: Vec<String>,
+    /// The saved floors, which come with the topics. The log may have lost their records before the bucket got them.
+    pub(super) floors: SavedFloors,
     /// The offset below which the replica's catalog has all that was archived.
     pub(super) complete_below: i64,
     /// Whether the replica uses a bucket and has moved all of its directory there.

@@ -302,6 +302,30 @@ fn a_follower_keeps_the_files_whose_uploads_are_still_in_the_leaders_directory()
 }
 
 #[test]
+fn a_new_replica_learns_of_a_deletion_that_has_left_the_log_before_the_bucket_got_its_floor() {
+    let simulation = pair_with_history(true);
+    let set_outage = |is_down| simulation.world().network.state().is_bucket_down = is_down;
+    set_outage(true);
+    simulation.world().delete_topic("a");
+    simulation.world().delete_topic("b");
+    let deletions_end = simulation.world().flush_leader();
+    (0..FILE_BYTES / 1_000).for_each(|_| simulation.world().fill_log(2_000));
+    for _ in 0..3 {
+        simulation.pass(FILE_RESERVED_MILLIS + 1);
+    }
+    assert!(simulation.world().members[LEADER].log_start > Some(deletions_end));
+    set_outage(false);
+    simulation.world().wipe(FOLLOWER, false);
+    simulation.world().replicate(FOLLOWER);
+    for _ in 0..3 {
+        simulation.world().now += CLEANING_INTERVAL_MILLIS;
+        simulation.finish_work(FOLLOWER);
+    }
+    assert!(!simulation.world().members[FOLLOWER].is_incomplete());
+    simulation.world().check_all_reads();
+}
+
+#[test]
 fn a_purge_that_a_failover_loses_still_hides_the_uploads_that_it_deleted() {
     let simulation = pair_with_history(true);
     ["a", "b"].into_iter().for_each(|topic| simulation.world().purge(topic));

@@ -1,6 +1,5 @@
 //! The responses to the requests of another replica (`archive/peer.rs`).
 
-use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,7 +20,7 @@ use crate::read_mode::ReadMode;
 /// The most names in one response, which then has less than 4 MiB.
 const NAMES_MAX: usize = 50_000;
 
-/// The most topics in one response, which adds less than 3 MiB.
+/// The most topics, and the most floors, in one response. Each list adds about 3 MiB at most.
 const TOPICS_MAX: usize = 20_000;
 
 impl ArchiveReader<'_> {
@@ -39,9 +38,14 @@ impl ArchiveReader<'_> {
                     let current = knowledge.state.id.filter(|_| !knowledge.is_copy);
                     knowledge.state.add_aliases(ids.iter().copied().filter(|id| Some(*id) != current));
                 }
-                let topics = if *wants_topics { archive.knowledge.lock().archived_topics() } else { BTreeSet::new() };
-                let topics = topics.into_iter().take(TOPICS_MAX).collect();
-                to_json(&Summary { topics, ..self.summary(*after, *below) })
+                let mut summary = self.summary(*after, *below);
+                if *wants_topics {
+                    let knowledge = archive.knowledge.lock();
+                    summary.topics = knowledge.archived_topics().into_iter().take(TOPICS_MAX).collect();
+                    let floors = knowledge.state.floors.iter().take(TOPICS_MAX);
+                    summary.floors = floors.map(|(topic, floor)| (topic.clone(), *floor)).collect();
+                }
+                to_json(&summary)
             }
             Request::Manifest { upload } => {
                 Ok(catalog.uploads.get(upload).map(|manifest| manifest.encode().into()).unwrap_or_default())
@@ -88,6 +92,7 @@ impl ArchiveReader<'_> {
             id,
             original_id,
             topics: Vec::new(),
+            floors: SavedFloors::new(),
             complete_below: match is_used {
                 true if is_incomplete => 0,
                 true => log_start.0,

@@ -82,6 +82,7 @@ impl Work<'_> {
         let awaited_end = knowledge.awaited_end;
         knowledge.expected_topics.extend(summary.topics);
         drop(knowledge);
+        self.merge_floors(&summary.floors);
         if let Some(id) = summary.id {
             self.join_installation(id);
         }
