@@ -49,6 +49,9 @@ pub(crate) fn on_delay_level_read(
     entries: Result<Vec<DelayedEntry>, String>,
     actions: &mut Vec<Action>,
 ) {
+    if schedule.delays.end_outdated_read(level) {
+        return;
+    }
     let entries = match entries {
         Ok(entries) => entries,
         Err(reason) => {

@@ -81,8 +81,8 @@ struct Level {
     deliveries_in_flight: usize,
     /// The first message whose delivery failed. The level resumes there once all running deliveries have finished.
     first_failed: Option<QueueOffset>,
-    /// Whether the role has changed during a read or delivery. The level returns to `durable_offset` once it is idle.
-    must_rewind: bool,
+    /// Whether the role has changed during the running read or deliveries, whose results are then ignored.
+    is_work_outdated: bool,
 }
 
 impl Level {
@@ -151,19 +151,14 @@ impl Level {
     fn finish_delivery(&mut self, now: Now) {
         assert!(self.deliveries_in_flight > 0, "a delivery finished while none was in flight");
         self.deliveries_in_flight -= 1;
-        if self.deliveries_in_flight == 0
-            && let Some(first) = self.first_failed.take()
-        {
+        if self.deliveries_in_flight > 0 {
+            return;
+        }
+        let is_outdated = std::mem::take(&mut self.is_work_outdated);
+        if let Some(first) = self.first_failed.take().filter(|_| !is_outdated) {
             self.next = first;
             self.due = now.plus(RETRY_MILLIS);
             self.pending_deliveries.retain(|(offset, _)| *offset < first);
-        }
-        self.rewind_if_idle();
-    }
-
-    fn rewind_if_idle(&mut self) {
-        if self.must_rewind && self.is_idle() {
-            (self.next, self.must_rewind) = (self.durable_offset, false);
         }
     }
 
@@ -337,12 +332,11 @@ impl Delays {
 
     /// Moves each level back to its durable offset when this broker becomes master or steps down. Later messages
     /// must be delivered again, because their copies may be lost in the failover or may never have been written here.
-    /// Reads and deliveries in progress complete first, but their progress is not saved.
+    /// Reads and deliveries in progress still complete, but do not count as progress.
     pub(crate) fn rewind_to_durable(&mut self) {
         for level in &mut self.levels {
             level.pending_deliveries.clear();
-            level.must_rewind = true;
-            level.rewind_if_idle();
+            (level.next, level.is_work_outdated) = (level.durable_offset, !level.is_idle());
         }
     }
 
@@ -494,6 +488,13 @@ impl Delays {
         if is_due(due, now) { Due::Now } else { Due::At(due) }
     }
 
+    /// Ends a level's read if it began before the latest rewind, and returns whether it did.
+    pub(crate) fn end_outdated_read(&mut self, level: usize) -> bool {
+        let Some(level) = self.level_mut(level).filter(|level| level.is_work_outdated) else { return false };
+        (level.is_reading, level.is_work_outdated) = (false, false);
+        true
+    }
+
     /// Completes a read. Each message below `next` is either listed in `offsets_in_delivery` or was skipped. `due` is
     /// the due time of the message at `next`, or `None` if the level may be read again at once.
     pub(crate) fn on_read_done(
@@ -508,10 +509,6 @@ impl Delays {
         level.is_reading = false;
         level.next = next;
         level.due = due.unwrap_or_default();
-        if level.must_rewind {
-            level.deliveries_in_flight += offsets_in_delivery.len();
-            return level.rewind_if_idle();
-        }
         // Skipped entries have no flush to wait for. They must not wait for the later deliveries either, which a full disk
         // refuses until the file with the skipped entries is deleted.
         let skipped_end = offsets_in_delivery.first().copied().unwrap_or(next);
@@ -669,18 +666,25 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_spans_a_change_of_role_does_not_save_an_unconfirmed_delivery() {
-        for later_deliveries in [&[][..], &[QueueOffset(1)]] {
+    fn work_that_spans_a_change_of_role_does_not_save_an_unconfirmed_delivery() {
+        for is_reading in [true, false] {
             let mut delays = delays(r#"{"offsetTable":{2:3}}"#);
             delays.start_due_reads(at(0));
             delays.on_read_done(1, QueueOffset(1), &[QueueOffset(0)], None);
             delays.on_delivered(at(50), 1, QueueOffset(0), PhysicalOffset(100));
             assert_eq!(delays.start_due_reads(at(50)), [(1, QueueOffset(1))]);
-            delays.rewind_to_durable();
-            delays.on_read_done(1, QueueOffset(1 + later_deliveries.len() as i64), later_deliveries, None);
-            later_deliveries.iter().for_each(|offset| delays.on_delivered(at(60), 1, *offset, PhysicalOffset(200)));
+            if is_reading {
+                delays.rewind_to_durable();
+                assert!(delays.end_outdated_read(1));
+            } else {
+                assert!(!delays.end_outdated_read(1));
+                delays.on_read_done(1, QueueOffset(2), &[QueueOffset(1)], None);
+                delays.rewind_to_durable();
+                delays.on_delivery_failed(at(60), 1, QueueOffset(1));
+            }
             delays.on_flushed(PhysicalOffset(200));
             assert_eq!((durable(&delays), delays.start_due_reads(at(60))), (vec![0, 3], vec![(1, QueueOffset(0))]));
+            assert!(!delays.end_outdated_read(1));
         }
     }
 
