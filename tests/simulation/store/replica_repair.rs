@@ -260,6 +260,12 @@ fn a_suspected_offset_in_the_first_record_does_not_move_the_start_of_its_queue()
     forget_checksummed_ranges(master);
     rebuild(master);
     assert!(read(master, "t0", 0).is_err_and(|error| error.is_awaiting_repair()));
+    // The next start finds the record listed as out of sequence.
+    master.stop();
+    master.disk.delete_durably(&path("checkpoint"));
+    master.disk.remove_dir(&path("consumequeue")).unwrap();
+    master.open();
+    assert!(read(master, "t0", 0).is_err_and(|error| error.is_awaiting_repair()));
     repair(master, healthy);
     assert_whole(master, healthy);
 }

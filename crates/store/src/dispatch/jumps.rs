@@ -50,7 +50,8 @@ pub(super) fn decide(log: &CommitLog, sequence: &Sequence, record: &RecordView<'
     let finding = log.damage.at(position);
     let checksum = checksum::verify(record.bytes);
     let puts_header_in_doubt = |kind: DamageKind| {
-        kind == DamageKind::Unidentified || kind == DamageKind::Suspect && checksum == Checksum::Mismatch
+        kind == DamageKind::Unidentified
+            || matches!(kind, DamageKind::Suspect | DamageKind::OutOfSequence) && checksum == Checksum::Mismatch
     };
     let evidence = Evidence {
         is_trusted: found.0 == 0 && log.may_be_from_java(position) && !is_lost_message_placeholder(record)
