@@ -82,7 +82,10 @@ impl Work<'_> {
         let awaited_end = knowledge.awaited_end;
         knowledge.expected_topics.extend(summary.topics);
         drop(knowledge);
-        self.merge_floors(&summary.floors);
+        // Another replica than the master may have a floor that a failover has discarded.
+        if self.step.role == ArchiveRole::Following {
+            self.merge_floors(&summary.floors);
+        }
         if let Some(id) = summary.id {
             self.join_installation(id);
         }
