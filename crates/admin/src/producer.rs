@@ -8,7 +8,7 @@ use chrono::{Datelike, Local, NaiveTime, TimeZone};
 use mqcontainer_config::advice::Advice;
 use mqcontainer_env::{Entropy, SystemEntropy};
 use mqcontainer_protocol::body::route::TopicRouteData;
-use mqcontainer_protocol::codes::{request, response, response_name};
+use mqcontainer_protocol::codes::{OVER_QUOTA, request, response, response_name};
 use mqcontainer_protocol::headers::send::{SendRequest, SendResponse};
 use mqcontainer_protocol::ids::{Millis, QueueId};
 use mqcontainer_protocol::java_hash::{consistent_hash, string_hash};
@@ -366,8 +366,12 @@ impl Producer {
                 }
                 Err(error) => error,
             };
-            let is_unsent = matches!(error, Error::Unreachable { source: CallError::Connect { .. }, .. });
-            self.may_have_stored |= checked.is_ok() && error.is_retryable_send() && !is_unsent;
+            let is_unstored = match &error {
+                Error::Unreachable { source: CallError::Connect { .. }, .. } => true,
+                Error::Rejected { remark, .. } => remark.starts_with(OVER_QUOTA),
+                _ => false,
+            };
+            self.may_have_stored |= checked.is_ok() && error.is_retryable_send() && !is_unstored;
             // The first failure is retried even if that attempt took until after `give_up_at`.
             let may_retry =
                 error.is_retryable_send() && (failed_broker.is_none() || self.admin.clock.monotonic() < give_up_at);

@@ -489,6 +489,9 @@ pub fn restore_truncated_request(code: i32) -> i32 {
 /// The start of the remark of a send that is refused for a lack of replicas. RocketMQ has no response code for that.
 pub const NOT_ENOUGH_REPLICAS: &str = "in-sync replicas not enough";
 
+/// The start of the remark of a request that a quota has refused, and that therefore had no effect.
+pub const OVER_QUOTA: &str = "[QUOTA]start flow control for a while";
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -243,6 +243,16 @@ async fn a_generated_password_is_printed_if_the_change_is_unconfirmed() -> TestR
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_send_over_the_quota_is_not_reported_as_possibly_stored() -> TestResult<()> {
+    let (_running, shell, _) = one_master("quota.topic.send_bytes_per_second = 1").await?;
+    shell.ok(&format!("send t {}", "x".repeat(1_000)));
+    let refused = shell.run("send t x");
+    assert!(!refused.stderr.contains("may have stored"), "{}", refused.stderr);
+    refused.expect(FAILED, "the send quota of topic t");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_send_outwaits_the_broker_and_reports_a_possible_duplicate() -> TestResult<()> {
     let (running, shell, _) = one_master("").await?;
     let (broker, peer) = (Server::start(Default::default()), TestClient::new());

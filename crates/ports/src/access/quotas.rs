@@ -23,7 +23,7 @@ use mqcontainer_env::Clock;
 use mqcontainer_observe::catalogue as series;
 use mqcontainer_observe::exposition::{Exposition, OwnerLabels, to_sample};
 use mqcontainer_protocol::batch;
-use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::codes::{OVER_QUOTA, request, response};
 use mqcontainer_protocol::command::{Body, Command};
 use mqcontainer_protocol::headers::send::{SendBackRequest, SendBackResponse, SendRequest};
 use mqcontainer_protocol::topic_name;
@@ -306,7 +306,7 @@ impl PendingCharge {
 }
 
 fn refusal(code: i32, exceeded: &QuotaExceeded) -> Box<Command> {
-    let remark = Some(format!("[QUOTA]start flow control for a while: {exceeded}"));
+    let remark = Some(format!("{OVER_QUOTA}: {exceeded}"));
     Box::new(Command { code, remark, ..Command::default() })
 }
 
