@@ -516,7 +516,7 @@ fn server_rejection(server: &str, request: i32, mut response: Command) -> Error 
     if let Some(remark) = response.remark.as_mut().filter(|_| response.code == response::NO_PERMISSION)
         && !remark.contains("has no permission to access")
     {
-        remark.push_str(" (this port knows only the container's credentials, not the users of brokers)");
+        remark.push_str(" (apart from closed routes, this port accepts only the container's credentials)");
     }
     rejection(&server, request, response)
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mqcontainer_protocol::headers::access::TablePart;
 use mqcontainer_protocol::reservations::Reservations;
+use mqcontainer_protocol::sys_flag::perm;
 use mqcontainer_protocol::topic_name;
 
 use super::client::concurrently;
@@ -45,13 +46,14 @@ impl AdminClient {
         Ok(masters)
     }
 
-    /// Returns the topics of a broker that `reservations` would not let it create.
+    /// Returns the topics of a broker that `reservations` would not let it create, and that still take messages there.
     ///
     /// # Errors
     /// The request fails.
     #[doc(hidden)]
     pub async fn misplaced_topics(&self, broker: &Broker, reservations: &Reservations) -> Result<Vec<String>, Error> {
-        let topics = self.topic_configs(broker).await?.into_keys();
+        let topics = self.topic_configs(broker).await?.into_iter();
+        let topics = topics.filter(|(_, config)| perm::is_writable(config.perm)).map(|(topic, _)| topic);
         Ok(topics.filter(|topic| !is_internal(topic, broker) && !reservations.admits(topic, &broker.name)).collect())
     }
 

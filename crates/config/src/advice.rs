@@ -131,6 +131,7 @@ commands! {
 
     Cluster create_topic(topic) = "topic create {topic}";
     Cluster set_topic_type(topic, kind) = "topic update {topic} --type {kind}";
+    Cluster make_read_only(topic, broker) = "topic update {topic} --broker {broker} --permission read";
     Cluster set_retention(topic) = "topic update {topic} --retention DURATION";
     Cluster purge_older(topic) = "topic purge {topic} --before DURATION";
     Cluster send(topic) = "send {topic} hello";
@@ -138,6 +139,7 @@ commands! {
     Cluster trace(topic, id) = "trace {topic} --id {id}";
 
     Cluster create_group(group) = "group create {group}";
+    Cluster delete_group(group) = "group delete {group}";
     Cluster show_group(group) = "group show {group}";
     Cluster resume_group(group) = "group resume {group}";
     Cluster rewind_group(time) = "group reset GROUP --rewind-only --to {time}";

@@ -253,7 +253,7 @@ async fn closed_routes_do_not_tell_a_team_which_names_of_another_exist() -> Test
         }
     }
     let refusal = fixture.shell("amber", "read violet-t");
-    assert!(refusal.stderr.contains("NO_PERMISSION") && !refusal.stderr.contains("knows only"), "{}", refusal.stderr);
+    assert!(refusal.stderr.contains("NO_PERMISSION") && !refusal.stderr.contains("accepts only"), "{}", refusal.stderr);
     // Other brokers may have the policies for a name that is not reserved.
     assert_eq!(amber.call_any_code(route("common")).await?.code, response::TOPIC_NOT_EXIST);
     fixture.stop().await.map(drop)

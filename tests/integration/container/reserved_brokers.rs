@@ -154,5 +154,14 @@ async fn an_existing_topic_stays_and_doctor_lists_it() -> TestResult<()> {
     // The commands ask every broker, so it is enough that one knows.
     shell.ok("topic create old-refunds");
     assert_eq!(fixture.brokers_of("old-refunds").await?, ["shop"]);
+
+    let next_step = report.lines().find(|line| line.contains("To move it")).unwrap();
+    for command in next_step.split('"').filter_map(|part| part.strip_prefix("mqcontainer ")) {
+        shell.ok(command);
+    }
+    let report = shell.run("doctor --skip clock").stdout;
+    assert!(!report.contains("old-orders belongs"), "{report}");
+    assert_eq!(shell.json("send old-orders moved")["broker"], "shop");
+    assert_eq!(client.pull_all(common, "old-orders", 1).await?, ["still here"]);
     fixture.stop().await
 }

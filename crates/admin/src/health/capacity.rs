@@ -166,9 +166,14 @@ pub fn describe_capacity(
     Some(if disk.is_some_and(|disk| disk.rejects_sends()) {
         Finding::problem(subject, description?).with_next_step("Add space, or lower fileReservedTime.")
     } else if let Some(reason) = send_refusal {
-        Finding::problem(subject, format!("{replica} acknowledges no messages, because {reason}")).with_next_step(
-            "Start or unblock any replica that is down or behind. Otherwise check its disk, and read its /readyz.",
-        )
+        let next_step = match reason.contains("limits.max_store_size") {
+            true => "Let its consumers catch up, or raise limits.max_store_size and reload.",
+            false => {
+                "Start or unblock any replica that is down or behind. Otherwise check its disk, and read its /readyz."
+            }
+        };
+        Finding::problem(subject, format!("{replica} acknowledges no messages, because {reason}"))
+            .with_next_step(next_step)
     } else {
         Finding { is_disk_warning: true, ..Finding::warning(subject, description?) }
     })

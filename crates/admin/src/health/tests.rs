@@ -88,6 +88,8 @@ fn a_disk_that_neighbors_have_filled_is_a_warning_while_the_broker_accepts_sends
         problem_descriptions(&health("its disk is full")),
         ["a (host:0) acknowledges no messages, because its disk is full"]
     );
+    let problem = health("its store has reached limits.max_store_size").problems.remove(0);
+    assert!(problem.contains("raise limits.max_store_size"), "{problem}");
 }
 
 #[test]

@@ -14,7 +14,13 @@ pub(super) async fn check(facts: &Facts, admin: &AdminClient, report: &mut Diagn
     for found in drift.value {
         let cluster = (!report.clusters.is_empty()).then_some(found.cluster.as_str());
         let [apply, copy] = [Advice::apply_definitions(), Advice::copy_definitions()].map(|it| it.in_cluster(cluster));
-        let next_step = format!("Run {apply} with your file, or {copy}.");
+        let mut next_step =
+            format!("Run {apply} with your definitions file, or {copy} with a --to for each broker that lacks it.");
+        // A removed team leaves its groups behind.
+        if found.key.kind == Kind::Group {
+            let delete = Advice::delete_group(&found.key.name).in_cluster(cluster);
+            next_step += &format!(" If nobody needs the group and its offsets any more, run {delete}.");
+        }
         report.add(Check::Definitions, Finding::problem(Subject::Cluster, found.to_string()), next_step);
     }
     for error in drift.errors {

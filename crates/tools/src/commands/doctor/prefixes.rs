@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 
 use mqcontainer_admin::{AdminClient, Finding, Subject};
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::reservations::Reservations;
 use mqcontainer_protocol::typed_text::list_items;
 
 use super::facts::{BrokerFacts, Facts};
 use super::{Check, Diagnosis};
 
-const MISPLACED_STEP: &str = "These topics keep working. To move one, create it again, which adds the right broker, and \
-                              stop the sends to the old one; or accept them with --skip prefixes.";
 const UNAWARE_STEP: &str = "Reload all hosts with the same cluster file. With separate files, list the prefixes in \
                             topics.reserved, which Java and older brokers lack.";
 
@@ -31,16 +30,28 @@ pub(super) async fn check(facts: &Facts, admin: &AdminClient, report: &mut Diagn
             continue;
         }
         match admin.misplaced_topics(broker, &all).await {
-            Ok(topics) => misplaced.extend(topics.iter().filter_map(|topic| all.check(topic, &broker.name).err())),
+            Ok(topics) => misplaced.extend(topics.iter().filter_map(|topic| {
+                let problem = all.check(topic, &broker.name).err()?;
+                Some((problem, advise_move(topic, &broker.name, report.cluster_to_select(&broker.name))))
+            })),
             Err(error) => {
                 let finding = Finding::not_checked(Subject::Cluster, format!("the topics were not listed: {error}"));
                 report.add(Check::Prefixes, finding, "Connect as a user with List on topics.");
             }
         }
     }
-    for problem in misplaced {
-        report.add(Check::Prefixes, Finding::problem(Subject::Cluster, problem), MISPLACED_STEP);
+    for (problem, next_step) in misplaced {
+        report.add(Check::Prefixes, Finding::problem(Subject::Cluster, problem), next_step);
     }
+}
+
+fn advise_move(topic: &str, broker: &str, cluster: Option<&str>) -> String {
+    let [create, close] =
+        [Advice::create_topic(topic), Advice::make_read_only(topic, broker)].map(|it| it.in_cluster(cluster));
+    format!(
+        "The topic keeps working. To move it, run {create} with its present settings, and then {close}; the old \
+         messages stay readable. Or accept it with --skip prefixes."
+    )
 }
 
 fn reservations_of(facts: &BrokerFacts) -> Reservations {
