@@ -19,7 +19,8 @@ impl Plan {
 
     /// Plans the deletion of the users that leave with a broker: the file does not list them, and they have rights on no
     /// ordinary topics but those for whose name or prefix `is_retired` holds. A user stays if one of its topics is on a
-    /// broker that is not among the `removed` ones, as a topic from before the prefixes may be.
+    /// broker that is not among the `removed` ones, as a topic from before the prefixes may be. A user who stays
+    /// although the file does not list it and it has a retired name or prefix is in `unlisted`.
     pub fn of_departing_users(
         cluster: &[Snapshot],
         document: &Document,
@@ -33,15 +34,15 @@ impl Plan {
         let mut no_users = Document::default();
         no_users.kinds.insert(Kind::User);
         let mut plan = Plan::new(cluster, &no_users, PlanOptions { brokers: &[], prunes: true, caller });
+        let is_gone = |topic: &str| is_retired(topic) && !kept_topics.iter().any(|key| key.name.starts_with(topic));
         plan.steps.retain(|step| {
             let user = &step.difference.key;
-            let topics = Vec::from_iter(topics_of_user(cluster, &user.name));
-            step.obstacle.is_none()
-                && !document.contains(user)
-                && !topics.is_empty()
-                && topics
-                    .into_iter()
-                    .all(|it| is_retired(it) && !kept_topics.iter().any(|key| key.name.starts_with(it)))
+            if document.contains(user) || !topics_of_user(cluster, &user.name).any(&is_retired) {
+                return false;
+            }
+            let departs = step.obstacle.is_none() && topics_of_user(cluster, &user.name).all(is_gone);
+            plan.unlisted.extend((!departs).then(|| user.clone()));
+            departs
         });
         plan
     }
@@ -98,5 +99,6 @@ mod tests {
         let cluster = [snapshot("a", &present.concat()), snapshot("shop", "topic = [{ name = 'shop-new' }]")];
         let plan = Plan::of_departing_users(&cluster, &document, None, &["shop"], |topic| topic.starts_with("shop-"));
         assert_eq!(steps(&plan), ["Deleted user team"]);
+        assert_eq!(Vec::from_iter(plan.unlisted.iter().map(|user| &user.name)), ["operator", "reader", "veteran"]);
     }
 }

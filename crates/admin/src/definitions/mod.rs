@@ -26,6 +26,7 @@ mod fetch;
 mod lenient;
 mod model;
 mod needs;
+mod nested_teams;
 mod order;
 mod placement;
 mod plan;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use mqcontainer_admin::definitions::{ClusterDefinitions, Document, Key, Kind, Plan, Step};
 use mqcontainer_admin::{AdminClient, Broker, Scope};
+use mqcontainer_config::advice::Advice;
 use mqcontainer_config::{DeclaredBroker, HostEnv, MainFile};
 use mqcontainer_protocol::body::reload::Action;
 use mqcontainer_protocol::typed_text::list_items;
@@ -35,7 +36,7 @@ impl Declarations {
     /// Reads a cluster file. Any other file declares nothing.
     ///
     /// # Errors
-    /// A definition is invalid.
+    /// A definition is invalid, or one team's policy covers the names of another.
     pub fn read(file: &MainFile, host_env: &HostEnv) -> Result<Declarations, Error> {
         let Some(cluster) = file.cluster(host_env) else { return Ok(Declarations::default()) };
         let invalid = |reason: &str| Error::Failed(format!("{}: {reason}", file.path().display()));
@@ -44,6 +45,8 @@ impl Declarations {
         if !document.kinds.is_empty() && brokers.iter().any(|broker| broker.cluster != brokers[0].cluster) {
             return Err(invalid("a file with definitions needs the same brokerClusterName for all its brokers"));
         }
+        let prefixes = brokers.iter().flat_map(|broker| &broker.prefixes).map(String::as_str).collect();
+        document.check_nested_teams(&prefixes).map_err(|reason| invalid(&reason))?;
         Ok(Declarations { brokers, document })
     }
 
@@ -171,11 +174,8 @@ impl<'a> Teams<'a> {
             return Ok(());
         }
         let Declarations { brokers, document } = self.declarations;
-        let kept: Vec<&String> = brokers.iter().flat_map(|broker| &broker.prefixes).collect();
-        let is_retired = |topic: &str| {
-            prefixes.iter().any(|prefix| topic.starts_with(prefix.as_str()))
-                && !kept.iter().any(|prefix| topic.starts_with(prefix.as_str()) || prefix.starts_with(topic))
-        };
+        let kept = Vec::from_iter(brokers.iter().flat_map(|broker| &broker.prefixes).cloned());
+        let is_retired = |topic: &str| leaves_with(topic, &prefixes, &kept);
         let cluster = self.fetch(&[Kind::Topic, Kind::User, Kind::Policy].into()).await?;
         // A broker that does not tell its topics may have one that the users still need.
         cluster.masters(|name| self.declarations.lists(name))?;
@@ -183,6 +183,10 @@ impl<'a> Teams<'a> {
         let departures =
             Plan::of_departing_users(&cluster.snapshots, document, self.admin.access_key(), &removed, is_retired);
         self.show(&departures.steps);
+        self.report.definitions.extend(departures.unlisted.iter().map(|user| {
+            let delete = Advice::delete_user(&user.name);
+            format!("keep {user}, who also has rights on the remaining brokers; to end its access, run {delete}")
+        }));
         self.departures = departures;
         Ok(())
     }
@@ -323,6 +327,12 @@ impl<'a> Teams<'a> {
             None => Ok(()),
         }
     }
+}
+
+/// Returns whether all topics that start with `start` belong on brokers with `removed` prefixes, and not `kept` ones.
+fn leaves_with(start: &str, removed: &[String], kept: &[String]) -> bool {
+    let longest = |prefixes: &[String]| prefixes.iter().filter(|it| start.starts_with(*it)).map(String::len).max();
+    longest(removed) > longest(kept) && !kept.iter().any(|prefix| prefix.starts_with(start))
 }
 
 /// Returns whether the target of a reload's step, such as `DefaultCluster_shop_1 (n1)`, is a replica of `broker`.
