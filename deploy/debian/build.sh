@@ -86,8 +86,9 @@ library_dependencies() (
   mkdir -p "$staging/source/debian"
   cd "$staging/source"
   touch debian/control
-  dpkg-shlibdeps -O "$1" 2>"$staging/shlibdeps.log" | sed -n 's/^shlibs:Depends=\(.*\)/\1, /p' ||
-    fail "$(cat "$staging/shlibdeps.log")"
+  # Debian's libraries come first, because a separately installed GCC has a libgcc_s that belongs to no package.
+  dpkg-shlibdeps -l"/lib/$(dpkg-architecture --query DEB_HOST_MULTIARCH)" -O "$1" 2>"$staging/shlibdeps.log" |
+    sed -n 's/^shlibs:Depends=\(.*\)/\1, /p' || fail "$(cat "$staging/shlibdeps.log")"
 )
 
 # Writes the changelog that Debian requires to the directory $1. Its only entry refers to the project's changelog.
