@@ -19,8 +19,9 @@ impl Plan {
 
     /// Plans the deletion of the users that leave with a broker: the file does not list them, and they have rights on no
     /// ordinary topics but those for whose name or prefix `is_retired` holds. A user stays if one of its topics is on a
-    /// broker that is not among the `removed` ones, as a topic from before the prefixes may be. A user who stays
-    /// although the file does not list it and it has a retired name or prefix is in `unlisted`.
+    /// broker that is not among the `removed` ones, as a topic from before the prefixes may be.
+    ///
+    /// The plan's `unlisted` has the users that stay without being in the file, and keep a right on a retired topic.
     pub fn of_departing_users(
         cluster: &[Snapshot],
         document: &Document,

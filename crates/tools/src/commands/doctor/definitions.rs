@@ -19,7 +19,7 @@ pub(super) async fn check(facts: &Facts, admin: &AdminClient, report: &mut Diagn
         // A removed team leaves its groups behind.
         if found.key.kind == Kind::Group {
             let delete = Advice::delete_group(&found.key.name).in_cluster(cluster);
-            next_step += &format!(" If nobody needs the group and its offsets any more, run {delete}.");
+            next_step = format!("{next_step} If nobody needs the group and its offsets any more, run {delete}.");
         }
         report.add(Check::Definitions, Finding::problem(Subject::Cluster, found.to_string()), next_step);
     }
