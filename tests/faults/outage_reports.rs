@@ -91,6 +91,8 @@ async fn every_printed_command_works_while_the_first_name_server_is_down() {
                     Some("dlq") if mode == Mode::MasterSlave => {
                         result.code == INCOMPLETE && result.stderr.contains("a has no master")
                     }
+                    // An election may be in progress, and the only remaining replica of b may be unable to win one.
+                    Some("dlq") if result.code == INCOMPLETE => result.stderr.contains(" has no master"),
                     // It has reached the cluster, and nobody has confirmed the loss of data.
                     _ if words.starts_with("broker forget") => !result.stderr.contains("no NameServer is reachable"),
                     _ => result.code == 0,
