@@ -416,6 +416,7 @@ fn parse_registration(command: &Command) -> Result<Registration, Error> {
         // Java does not say so, but in Controller mode its state version is the master's epoch.
         uses_elections: facts.uses_elections.unwrap_or(topics.data_version.state_version > 0),
         holds_data: facts.holds_data == Some(true),
+        was_slave: facts.was_slave == Some(true),
         generation: Generation::decode(&command.ext)?,
         origin: if facts.uses_elections.is_some() { Origin::Container } else { Origin::Other },
     })

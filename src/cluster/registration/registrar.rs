@@ -561,7 +561,7 @@ impl RegistrarActor {
 async fn build_command(compute_pool: &ComputePool, call: &Call) -> Result<Command, String> {
     let RegistrationPayload { registration, topics, body } = &*call.payload;
     if call.kind != CallKind::Register {
-        return Ok(calls::command(call.kind, registration, &EncodedBody::default()));
+        return Ok(calls::command(call, &EncodedBody::default()));
     }
     if let Some(changes) = calls::changes_command(call) {
         return Ok(compute_pool.run(changes).await);
@@ -573,9 +573,8 @@ async fn build_command(compute_pool: &ComputePool, call: &Call) -> Result<Comman
     let body = body.get_or_init(|| compute_pool.run(encode)).await.clone()?;
     // Signing hashes the whole body, so with credentials a large request is also built on the compute pool.
     // Without credentials, the item count 0 makes the computation run inline.
-    let (item_count, payload) =
-        (if registration.credentials.is_some() { item_count } else { 0 }, Arc::clone(&call.payload));
-    let sign = Computation::new(item_count, move || calls::command(CallKind::Register, &payload.registration, &body));
+    let (item_count, call) = (if registration.credentials.is_some() { item_count } else { 0 }, call.clone());
+    let sign = Computation::new(item_count, move || calls::command(&call, &body));
     Ok(compute_pool.run(sign).await)
 }
 
@@ -620,7 +619,8 @@ async fn execute_call(client: &Client, compute_pool: &ComputePool, call: &Call) 
         // Without a successful registration, this broker would expire. The NameServer treats QUERY_DATA_VERSION as a
         // heartbeat, so sending one preserves the routes of the last accepted registration. If the query is lost, the
         // next registration attempt sends another.
-        let _push_result = connection.push(calls::command(CallKind::Query, registration, &EncodedBody::default()));
+        let query = Call { kind: CallKind::Query, ..call.clone() };
+        let _push_result = connection.push(calls::command(&query, &EncodedBody::default()));
     }
     CallResult {
         outcome,

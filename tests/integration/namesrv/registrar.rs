@@ -8,6 +8,7 @@ use mqcontainer::internal::{ActingMasterOptions, NameServerStatus, Registrar, Re
 use mqcontainer_broker::Members;
 use mqcontainer_namesrv::{RouteCounts, Settings};
 use mqcontainer_protocol::codes::request as code;
+use mqcontainer_protocol::headers::namesrv::route_query;
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
 
 use crate::namesrv::harness::{DEADLINE, Harness, NameServer, registration_body, request};
@@ -135,6 +136,39 @@ async fn process_exit_removes_its_brokers_from_routes() {
     };
     assert!(tokio::time::timeout(DEADLINE, gone).await.is_ok(), "some brokers are still registered");
     server.stop().await;
+}
+
+#[apply(simulated_test!)]
+async fn a_leader_that_gets_its_role_back_at_once_replaces_a_successor_that_refuses_queries() {
+    let homes = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let harness = Harness::new();
+    let server = harness.start_name_server(homes[0].path(), 0, Settings::default()).await;
+    // These stand in for two brokers with access control: each responds to the NameServer's queries with an error.
+    let first = harness.start_name_server(homes[1].path(), 0, Settings::default()).await;
+    let second = harness.start_name_server(homes[2].path(), 0, Settings::default()).await;
+    let replica = |number, port: &NameServer, id| Registration {
+        identity: BrokerIdentity { id: BrokerId(number), ..identity("a") },
+        id: BrokerId(id),
+        address: port.address.to_string(),
+        ha_address: format!("127.0.0.1:{number}"),
+        uses_elections: true,
+        ..registration("a", 1, &["T", "U"])
+    };
+    let registrar = Registrar::start(&[server.address.to_string()], &harness.env, &harness.transport);
+    registrar.update_and_wait(replica(1, &first, 0)).await;
+    registrar.update_and_wait(replica(2, &second, 2)).await;
+
+    registrar.update(replica(1, &first, 1)).await;
+    registrar.update_and_wait(replica(2, &second, 0)).await;
+    registrar.update(replica(2, &second, 2)).await;
+    registrar.update_and_wait(replica(1, &first, 0)).await;
+
+    let route = harness.call_formatted(&server, route_query("T")).await;
+    assert!(route.contains(&format!("\"0\":\"{}\"", first.address)), "{route}");
+    registrar.stop().await;
+    for server in [server, first, second] {
+        server.stop().await;
+    }
 }
 
 /// Builds the registration of a member of the broker group `a`. It queries the member list only once an hour, unless

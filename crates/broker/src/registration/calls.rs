@@ -2,8 +2,6 @@
 //! brokers that share its broker name. Legacy requests are those that NameServers before 5.0 also support
 //! (`compatibleWithOldNameSrv`).
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use mqcontainer_env::Computation;
 use mqcontainer_protocol::body::data_version::DataVersion;
@@ -73,10 +71,11 @@ impl EncodedBody {
     }
 }
 
-/// Builds and signs the request of the given kind. Only a registration uses `body`.
-pub fn command(kind: CallKind, registration: &Registration, body: &EncodedBody) -> Command {
-    let mut command = match kind {
-        CallKind::Register => register_request(registration, body),
+/// Builds and signs a call's request. Only a registration uses `body`.
+pub fn command(call: &Call, body: &EncodedBody) -> Command {
+    let registration = &call.payload.registration;
+    let mut command = match call.kind {
+        CallKind::Register => register_request(call, body),
         CallKind::Query => data_version_request(registration),
         CallKind::Unregister => broker_request(request::UNREGISTER_BROKER, registration),
         // An old NameServer lacks BROKER_HEARTBEAT, but treats a data version query as a heartbeat (Java:
@@ -94,10 +93,10 @@ pub fn command(kind: CallKind, registration: &Registration, body: &EncodedBody) 
 /// Returns the computation of a call's request, if that is a registration with only the changed topics.
 pub fn changes_command(call: &Call) -> Option<Computation<Command>> {
     let changes = call.payload.topics.as_ref()?.changes_since(call.base.as_ref()?.topics.as_ref()?)?;
-    let payload = Arc::clone(&call.payload);
+    let call = call.clone();
     Some(Computation::new(changes.changed.len(), move || {
         let body = EncodedBody { lists_changes: true, ..EncodedBody::with_checksum(json::to_java(&changes), false) };
-        command(CallKind::Register, &payload.registration, &body)
+        command(&call, &body)
     }))
 }
 
@@ -153,7 +152,8 @@ fn uses_legacy_requests(registration: &Registration) -> bool {
     registration.acting_master.is_some_and(|options| options.uses_legacy_requests)
 }
 
-fn register_request(registration: &Registration, body: &EncodedBody) -> Command {
+fn register_request(call: &Call, body: &EncodedBody) -> Command {
+    let registration = &call.payload.registration;
     let mut command = Command { code: request::REGISTER_BROKER, body: body.bytes.clone().into(), ..Command::default() };
     let header = RegisterBrokerRequest {
         broker_name: &registration.identity.name,
@@ -175,6 +175,7 @@ fn register_request(registration: &Registration, body: &EncodedBody) -> Command 
     ReplicaFactsRequest {
         uses_elections: Some(registration.uses_elections),
         holds_data: Some(registration.holds_data),
+        was_slave: call.was_slave.then_some(true),
     }
     .encode(&mut command.ext);
     registration.generation.encode(&mut command.ext);
@@ -287,9 +288,11 @@ fn parse_members(registration: &Registration, body: &[u8]) -> Outcome {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::time::Duration;
 
     use super::*;
+    use crate::registration::plan::RegistrationPayload;
     use mqcontainer_protocol::body::register::RegisterBrokerBody;
 
     fn registration(uses_legacy_requests: bool) -> Registration {
@@ -319,13 +322,18 @@ mod tests {
         }
     }
 
+    fn command_of(kind: CallKind, registration: Registration) -> Command {
+        let body = EncodedBody::new(&registration, None).unwrap();
+        let payload = Arc::new(RegistrationPayload { registration, topics: None, body: Default::default() });
+        command(&Call { server: String::new(), payload, kind, base: None, was_slave: false }, &body)
+    }
+
     #[test]
     fn heartbeats_and_member_queries_match_the_name_server_version() {
         // The request codes are 103 REGISTER_BROKER, 105 GET_ROUTEINFO_BY_TOPIC, 322 QUERY_DATA_VERSION, 901
         // GET_BROKER_MEMBER_GROUP and 904 BROKER_HEARTBEAT.
         let check = |kind, uses_legacy_requests, code, fields: &[(&str, &str)], has_body| {
-            let registration = registration(uses_legacy_requests);
-            let command = command(kind, &registration, &EncodedBody::new(&registration, None).unwrap());
+            let command = command_of(kind, registration(uses_legacy_requests));
             let mut actual: Vec<_> = command.ext.iter().collect();
             actual.sort_unstable();
             let actual: Vec<_> = actual.into_iter().filter(|(name, _)| *name != "bodyCrc32").collect();
@@ -352,10 +360,8 @@ mod tests {
     #[test]
     fn requests_carry_the_current_broker_id_instead_of_the_configured_one() {
         let check = |id: i64| {
-            let registration = Registration { id: BrokerId(id), ..registration(true) };
-            let body = EncodedBody::new(&registration, None).unwrap();
             for kind in [CallKind::Register, CallKind::Query, CallKind::Heartbeat, CallKind::Unregister] {
-                let command = command(kind, &registration, &body);
+                let command = command_of(kind, Registration { id: BrokerId(id), ..registration(true) });
                 let found = command.ext.iter().find(|(name, _)| *name == "brokerId");
                 assert_eq!(found, Some(("brokerId", id.to_string().as_str())), "{kind:?}");
             }

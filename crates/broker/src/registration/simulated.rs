@@ -48,7 +48,7 @@ impl NameServerCall {
             CallKind::Register => EncodedBody::new(&payload.registration, payload.topics.as_ref())?,
             _ => EncodedBody::default(),
         };
-        Ok(calls::command(*kind, &payload.registration, &body))
+        Ok(calls::command(&self.0, &body))
     }
 }
 

@@ -65,6 +65,8 @@ pub struct Registration {
     pub uses_elections: bool,
     /// Whether the broker reports that it has data.
     pub holds_data: bool,
+    /// Whether this master reports that it was a slave since its last registration.
+    pub was_slave: bool,
     /// The generation of the broker's store.
     pub generation: Generation,
     /// The kind of process that the broker runs in.
@@ -300,7 +302,7 @@ impl Table {
 
     /// Detects two brokers that both claim to be the group's master, and returns the address of the one that is already
     /// registered. A failover is not a conflict: the registering broker then has a different state version (term or
-    /// epoch), or was registered as a slave before it was elected or began to act as master.
+    /// epoch), or was a slave before it was elected or began to act as master.
     ///
     /// A master that changes its advertised address at run time does not conflict with its own earlier registration,
     /// because it is recognized by its `connection` and HA address.
@@ -308,8 +310,8 @@ impl Table {
     pub(crate) fn conflicting_master(&self, registration: &Registration, connection: ConnectionId) -> Option<&str> {
         let group = self.groups.get(registration.name.as_str())?;
         let holder = group.members.get(&MASTER).filter(|_| registration.id == MASTER)?;
-        let was_slave =
-            group.members.iter().any(|(id, member)| *id != MASTER && member.address == registration.address);
+        let was_slave = registration.was_slave
+            || group.members.iter().any(|(id, member)| *id != MASTER && member.address == registration.address);
         let is_same_broker = holder.address == registration.address
             || holder.connection == connection && holder.ha_address == registration.ha_address;
         let is_conflict = self.generation_of(&registration.name) == registration.generation

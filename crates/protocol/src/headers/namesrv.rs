@@ -108,6 +108,8 @@ header! {
         uses_elections: Option<bool> => "usesElections",
         /// Whether the broker has data that a new, empty group with its name would hide.
         holds_data: Option<bool> => "holdsData",
+        /// Whether this master was a slave since its last registration, for too short a time to register as one.
+        was_slave: Option<bool> => "wasSlave",
     }
 }
 

@@ -76,6 +76,9 @@ pub struct Call {
     pub kind: CallKind,
     /// The earlier registration, if this one lists only the changes since then.
     pub base: Option<Arc<RegistrationPayload>>,
+    /// Whether this registers a master that has got its role back within `DEMOTION_DELAY`. The NameServer never saw it
+    /// as a slave, and would take it for a second master.
+    pub was_slave: bool,
 }
 
 impl Call {
@@ -245,13 +248,14 @@ impl RegistrationPlan {
         self.last_revision += 1;
         let revision = self.last_revision;
         let is_master_lost = self.brokers.get(&identity).is_some_and(|known| known.is_master_lost);
-        let not_before = match self.brokers.get(&identity).filter(|_| payload.registration.id != BrokerId::MASTER) {
-            Some(known) if known.payload.registration.id == BrokerId::MASTER && !known.is_pre_online() => {
-                now.monotonic + DEMOTION_DELAY
-            }
-            Some(known) => known.not_before,
-            None => Duration::ZERO,
-        };
+        let (not_before, is_demotion) =
+            match self.brokers.get(&identity).filter(|_| payload.registration.id != BrokerId::MASTER) {
+                Some(known) if known.payload.registration.id == BrokerId::MASTER && !known.is_pre_online() => {
+                    (now.monotonic + DEMOTION_DELAY, true)
+                }
+                Some(known) => (known.not_before, false),
+                None => (Duration::ZERO, false),
+            };
         let broker = BrokerEntry { payload, revision, is_master_lost, not_before };
         // If the broker was removed and is now added again, its pending unregistration is cancelled. The exception is a
         // pre-online broker, which must not appear in routes.
@@ -261,6 +265,7 @@ impl RegistrationPlan {
         for server in self.servers.values_mut() {
             let state = server.states.entry(identity.clone()).or_insert_with(|| RegistrationState::new(now.monotonic));
             state.pending_unregister = state.pending_unregister.take().filter(|_| is_pre_online);
+            state.has_unsent_demotion |= is_demotion;
             state.schedule_now(now.monotonic);
         }
         revision
@@ -351,9 +356,16 @@ impl RegistrationPlan {
                     let unregister_payload = state.pending_unregister.as_ref().filter(|_| kind == CallKind::Unregister);
                     let payload = unregister_payload.or(broker.map(|broker| &broker.payload));
                     let payload = payload.map(Arc::clone);
-                    let base =
-                        broker.filter(|_| kind == CallKind::Register).and_then(|it| state.take_base(it, now.monotonic));
-                    calls.extend(payload.map(|payload| Call { server: address.clone(), payload, kind, base }));
+                    let registrant = broker.filter(|_| kind == CallKind::Register);
+                    let base = registrant.and_then(|it| state.take_base(it, now.monotonic));
+                    let was_slave = registrant.is_some_and(|it| state.take_was_slave(it));
+                    calls.extend(payload.map(|payload| Call {
+                        server: address.clone(),
+                        payload,
+                        kind,
+                        base,
+                        was_slave,
+                    }));
                 }
             }
         }

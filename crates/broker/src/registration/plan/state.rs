@@ -62,6 +62,8 @@ pub(super) struct RegistrationState {
     all_topics_due: Option<Duration>,
     /// Whether a notification has brought the next registration forward.
     pub is_notified: bool,
+    /// Whether the broker has stopped being the master since its last registration was sent.
+    pub has_unsent_demotion: bool,
     heartbeat_due: Duration,
     heartbeat_in_flight: bool,
     /// Whether the broker is a slave for which this NameServer knows no master.
@@ -81,6 +83,7 @@ impl RegistrationState {
             base: None,
             all_topics_due: None,
             is_notified: false,
+            has_unsent_demotion: false,
             heartbeat_due: now,
             heartbeat_in_flight: false,
             master_unknown: false,
@@ -134,6 +137,12 @@ impl RegistrationState {
             self.base.take().filter(|base| !needs_all_topics && now < all_topics_due && broker.payload.follows(base));
         self.all_topics_due = base.is_some().then_some(all_topics_due);
         base
+    }
+
+    /// Returns `Call::was_slave` for the registration that is sent now. Later ones do not repeat it, because a master
+    /// that has missed its replacement must not displace its successor.
+    pub fn take_was_slave(&mut self, broker: &BrokerEntry) -> bool {
+        std::mem::take(&mut self.has_unsent_demotion) && broker.payload.registration.id == BrokerId::MASTER
     }
 
     fn is_looking_for_master(&self, broker: &BrokerEntry) -> bool {

@@ -548,6 +548,28 @@ fn a_former_master_lets_its_successor_register_first() {
 }
 
 #[test]
+fn a_master_says_once_that_it_was_a_slave_if_it_never_registered_as_one() {
+    let mut scenario = Scenario::new();
+    scenario.apply(NameServers(&["n"]));
+    let demote = |scenario: &mut Scenario| {
+        scenario.plan.update(Registration { id: BrokerId(1), ..registration("a") }, scenario.now());
+    };
+    let says_so = |scenario: &mut Scenario, event| {
+        assert_eq!(scenario.apply(event), ["Register a at n"]);
+        let was_slave = scenario.in_flight[0].was_slave;
+        scenario.apply(succeeded("n", "a"));
+        was_slave
+    };
+    assert!(!says_so(&mut scenario, Update("a")));
+    demote(&mut scenario);
+    assert!(says_so(&mut scenario, Update("a")));
+    assert!(!says_so(&mut scenario, Wait(30)));
+    demote(&mut scenario);
+    assert!(!says_so(&mut scenario, Wait(2)));
+    assert!(!says_so(&mut scenario, Update("a")));
+}
+
+#[test]
 fn periodic_requests_share_a_tick_and_are_never_late() {
     let due = |now, period| next_round(Duration::from_millis(now), Duration::from_millis(period)).as_millis();
     assert_eq!([2_000, 2_001, 2_999].map(|now| due(now, 30_000)), [32_000; 3]);
