@@ -198,6 +198,7 @@ fn slow_power_failures_lose_nothing_on_ext4() -> TestResult<()> {
     Device::with(EXT4, power_failures_lose_nothing)
 }
 
+/// Needs `--profile sim` and a quiet machine. A debug build is so slow that only half as many sends share an fsync.
 fn one_process_needs_a_quarter_of_the_operations(device: &Device) -> TestResult<()> {
     const BROKERS: usize = 16;
     let per_message = |is_one_process| {
