@@ -23,6 +23,8 @@ pub fn jvm(class_path: &str) -> Command {
         "-XX:+UseSerialGC",
         "-XX:TieredStopAtLevel=1",
         "-Xmx1g",
+        // Otherwise the JVM adds warnings about Netty to output that the tests compare.
+        "--sun-misc-unsafe-memory-access=allow",
         "-Dtls.server.mode=disabled",
         "-cp",
         class_path,
