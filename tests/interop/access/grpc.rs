@@ -58,7 +58,12 @@ fn run(layout: Layout, uses_tls: bool) {
         create_user(deployment, &user);
         // Make the Proxy's certificate trusted, because the Python and Node libraries verify it.
         command.env("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", certificates.path().join("secrets/ca.crt"));
-        let defaults = [("user", &*user), ("secret", SECRET), ("tls", &uses_tls.to_string())];
+        let mut endpoint = deployment.endpoint();
+        if uses_tls && language == Language::Node {
+            // The library passes the host as the TLS server name, and Node.js refuses an IP address there.
+            endpoint = endpoint.replace("127.0.0.1", "localhost");
+        }
+        let defaults = [("endpoint", &*endpoint), ("user", &user), ("secret", SECRET), ("tls", &uses_tls.to_string())];
         ClientProcess::start(language, command, deployment).with_defaults(&defaults)
     };
     let programs: Vec<ClientProcess> = commands.into_iter().map(start).collect();
