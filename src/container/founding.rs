@@ -245,7 +245,8 @@ pub(super) fn explain(config: &Broker, obstacle: &Obstacle) -> String {
         Obstacle::BetterReplica(address) => format!("the replica at {address} has newer data. {remedy}"),
         Obstacle::VanishedReplica(address) => {
             format!(
-                "the replica at {address} had newer data, and has stopped. {remedy}. {afresh}, and restart this broker"
+                "the replica at {address} has stopped, and may have newer data. {remedy}. {afresh}, and restart this \
+                 broker"
             )
         }
         Obstacle::RememberedData(address) => format!("{name} has held data at {address}. {remedy}. {afresh}"),

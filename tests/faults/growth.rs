@@ -8,6 +8,7 @@ use std::time::Duration;
 use mqcontainer_quorum::founding::FOUNDING_WAIT;
 
 use crate::support::cluster::{Cluster, Host, Mode};
+use crate::support::shared_journal::wait_until;
 use crate::support::shell::Shell;
 
 /// The hardest orders, in which the old master comes last, run first.
@@ -73,6 +74,13 @@ impl Growth {
             }
             if old_hosts == OldHosts::Run && self.old_hosts.contains(&name.as_str()) {
                 stop(&mut cluster, &name);
+                if name == "a" && order.ends_with('a') && self.from == Mode::MasterSlave {
+                    // A quick restart would hide that the others elect a master without the last message.
+                    let b = cluster.host("b");
+                    wait_until("b waits for the old master", || {
+                        b.log().contains("has stopped, and may have newer data")
+                    });
+                }
             }
             fs::write(cluster.host(&name).file.path(), &new_file).unwrap();
             cluster.host_mut(&name).start();
@@ -145,13 +153,14 @@ fn slow_a_lone_broker_enters_controller_mode() {
 
 #[test]
 fn slow_a_master_and_its_slave_become_a_dledger_group() {
-    Growth { old_hosts: &["a", "b"], from: Mode::MasterSlave, to: Mode::Dledger }.check(&[("cab", OldHosts::Run)]);
+    Growth { old_hosts: &["a", "b"], from: Mode::MasterSlave, to: Mode::Dledger }
+        .check(&[("cab", OldHosts::Run), ("bca", OldHosts::Run)]);
 }
 
 #[test]
 fn slow_a_master_and_its_slave_enter_controller_mode() {
     Growth { old_hosts: &["a", "b"], from: Mode::MasterSlave, to: Mode::Controller }
-        .check(&[("bca", OldHosts::AreDown)]);
+        .check(&[("bca", OldHosts::AreDown), ("cba", OldHosts::Run)]);
 }
 
 #[test]

@@ -88,7 +88,7 @@ pub enum Obstacle {
     RunningMaster(String),
     /// That replica has more, and must lead.
     BetterReplica(String),
-    /// The same, but it has stopped responding.
+    /// That replica had more or was master, and has stopped responding.
     VanishedReplica(String),
     /// A NameServer remembers data there, which this replica may lack.
     RememberedData(String),
@@ -189,11 +189,12 @@ impl Survey {
         (heard < self.founder.expected_replicas && elapsed < FOUNDING_WAIT).then_some(Obstacle::SilentReplicas)
     }
 
-    /// A replica with data yields only to a candidate, because nobody might be elected otherwise. Among equal logs, the
-    /// former master has the newest offsets and topics.
+    /// A replica with data yields to a master, whose log may have grown since its last report. Otherwise it yields only
+    /// to a candidate, because nobody might be elected. Among equal logs, the former master has the newest offsets and
+    /// topics.
     fn must_yield(&self, own: Report, address: &str, other: Report) -> bool {
         let is_ahead = (other.log, self.was_master(address)) > (own.log, self.was_master(&self.founder.address));
-        other.has_held_data && (!own.has_held_data || other.is_candidate && is_ahead)
+        other.has_held_data && (!own.has_held_data || other.is_master || other.is_candidate && is_ahead)
     }
 
     fn was_master(&self, address: &str) -> bool {
@@ -266,6 +267,17 @@ mod tests {
         check(5, &survey(Some("other"), &[Running(candidate(5))]), Some(BetterReplica));
         check(5, &survey(Some("me"), &[Running(candidate(5))]), None);
         assert_eq!(survey(Some("me"), &[Silent]).obstacle(candidate(5), Duration::ZERO), None);
+    }
+
+    #[test]
+    fn a_master_that_stops_is_awaited_until_it_shows_the_final_end_of_its_log() {
+        let master = Running(Report { is_master: true, is_candidate: false, ..candidate(5) });
+        // Java's NameServers remember no holder.
+        for holder in [Some("other"), None] {
+            check(5, &survey(holder, &[master, Silent]), Some(VanishedReplica));
+            check(5, &survey(holder, &[master, Silent, Running(candidate(6))]), Some(BetterReplica));
+            check(5, &survey(holder, &[master, Silent, Running(candidate(4))]), None);
+        }
     }
 
     #[test]
