@@ -88,7 +88,7 @@ pub enum Obstacle {
     RunningMaster(String),
     /// That replica has more, and must lead.
     BetterReplica(String),
-    /// That replica had more or was master, and has stopped responding.
+    /// That replica had more data or was a master, and has stopped responding.
     VanishedReplica(String),
     /// A NameServer remembers data there, which this replica may lack.
     RememberedData(String),
@@ -189,9 +189,9 @@ impl Survey {
         (heard < self.founder.expected_replicas && elapsed < FOUNDING_WAIT).then_some(Obstacle::SilentReplicas)
     }
 
-    /// A replica with data yields to a master, whose log may have grown since its last report. Otherwise it yields only
-    /// to a candidate, because nobody might be elected. Among equal logs, the former master has the newest offsets and
-    /// topics.
+    /// A replica with data yields to a master, whose log may have grown since its last report, and to a candidate that
+    /// is ahead. Other replicas cannot win the election, so waiting for them could leave the group without a master.
+    /// Among equal logs, the former master is ahead, because it has the newest offsets and topics.
     fn must_yield(&self, own: Report, address: &str, other: Report) -> bool {
         let is_ahead = (other.log, self.was_master(address)) > (own.log, self.was_master(&self.founder.address));
         other.has_held_data && (!own.has_held_data || other.is_master || other.is_candidate && is_ahead)
