@@ -17,6 +17,7 @@ use tempfile::TempDir;
 
 use crate::support::grpc::{self, Client, GROUP, HOUR, TOPIC, message_with, simple_poll};
 use crate::support::process::{Process, isolated};
+use crate::support::shared_journal::wait_until;
 use crate::support::shell::{Exited, Shell};
 use crate::support::watchdog::Watchdog;
 use crate::support::{TestResult, free_port, paths};
@@ -190,6 +191,13 @@ fn exists(pid: Pid) -> bool {
     Path::new(&format!("/proc/{}", pid.as_raw_pid())).exists()
 }
 
+/// Returns whether `signal` has been sent to the process, and none of its threads has taken it yet.
+fn is_pending(pid: Pid, signal: Signal) -> bool {
+    let status = fs::read_to_string(format!("/proc/{}/status", pid.as_raw_pid())).unwrap();
+    let mask = status.lines().find_map(|line| line.strip_prefix("ShdPnd:")).unwrap();
+    u64::from_str_radix(mask.trim(), 16).unwrap() & (1 << (signal.as_raw() - 1)) != 0
+}
+
 #[test]
 fn a_stop_signal_ends_all_that_the_command_has_started_and_nothing_else() -> TestResult<()> {
     let machine = Machine::new();
@@ -252,6 +260,8 @@ fn in_a_terminal_the_command_reads_input_and_decides_what_ctrl_c_means() -> Test
         let output = read_until("pids");
         assert!(output.matches("interrupted").count() == 1 && output.contains("got hello"), "{output}");
         let [dev, grandchild] = pids_in(&output)[..] else { panic!("{output}") };
+        // The kernel drops a SIGINT while another one is pending, and on a busy machine `dev` may not have run since the key.
+        wait_until("dev has taken the first Ctrl-C", || !is_pending(dev, Signal::INT));
         match signal {
             Some(signal) => kill_process(dev, signal)?,
             None => keys.write_all(CTRL_C)?,
