@@ -79,7 +79,8 @@ async fn dledger_members_restart_in_turn_and_join_and_leave_without_a_restart() 
     assert!(site.reload(&four, "").ok().starts_with("The container matches"));
     site.reload(&three, "").expect(FAILED, "n3 leaves the group");
     site.reload(&three, "--yes").ok();
-    until("n3 has left", || async { has_voters("n0;n1;n2") }).await;
+    site.await_healthy(3);
+    assert!(has_voters("n0;n1;n2"), "the group is called healthy while the stopped n3 has a vote");
     assert_nothing_is_missing(&site, 3);
     assert!(!probe.setting("dLegerPeers").await?.contains("n3"));
     until("the NameServer has forgotten n3", || async {

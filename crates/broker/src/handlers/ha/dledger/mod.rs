@@ -8,7 +8,7 @@ pub(crate) mod offsets;
 pub(crate) mod shutdown;
 pub(crate) mod standby;
 
-use mqcontainer_protocol::ids::BrokerId;
+use mqcontainer_protocol::ids::{BrokerId, PhysicalOffset};
 use mqcontainer_protocol::raft::{MemberId, Term};
 use mqcontainer_protocol::requests::Requirement;
 use mqcontainer_quorum::LOST_MAJORITY_REMEDY;
@@ -80,14 +80,24 @@ impl HaState {
         })
     }
 
+    /// Returns how much of the log a follower has, if it is connected. It must have a link and respond to heartbeats:
+    /// a cut link stays open for a while, and the last response of a stopped follower counts for an election timeout.
+    fn acknowledged_by(&self, context: &BrokerContext, follower: MemberId) -> Option<PhysicalOffset> {
+        let member = self.dledger_member().filter(|it| it.raft().is_running(context.time.steady, follower))?;
+        let links = self.log.progress.sessions().map(|(_, link)| link).filter(|link| link.term == Some(member.term()));
+        let newest = links.filter(|link| dledger_member_id(link.replica) == Some(follower)).last()?;
+        Some(newest.acknowledged)
+    }
+
     /// On a leader whose `dLegerPeers` adds a voter or omits a stopped one, says what the change waits for.
     pub(crate) fn describe_unapplied_peers(&self, context: &BrokerContext) -> Option<String> {
         let config = context.config.dledger.as_ref()?;
         let raft = self.dledger_member().filter(|member| member.is_leader())?.raft();
         let voters = &raft.membership().voters;
         let adds_voter = config.voters().any(|member| !voters.contains(&MemberId(member)));
-        let omits_voter =
-            voters.iter().any(|voter| config.peer(voter.0).is_none() && !raft.is_running(context.time.steady, *voter));
+        let omits_voter = voters
+            .iter()
+            .any(|voter| config.peer(voter.0).is_none() && self.acknowledged_by(context, *voter).is_none());
         (adds_voter || omits_voter).then(|| {
             let voters = Vec::from_iter(voters.iter().map(MemberId::to_string)).join(";");
             let peers = config.peers.iter().map(|peer| format!("{}-{}", MemberId(peer.member), peer.address));

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 
 use mqcontainer_protocol::body::standby::StandbyLag;
 use mqcontainer_protocol::host_port::HostPort;
-use mqcontainer_protocol::ids::PhysicalOffset;
 use mqcontainer_protocol::raft::MemberId;
 use mqcontainer_replication::progress::{FollowerIdentity, Progress};
 
@@ -30,22 +29,13 @@ impl HaState {
         progress
     }
 
-    /// Returns how much of the log a standby has, if it is connected. A cut link stays open for a while, so the standby
-    /// must also respond to heartbeats.
-    fn acknowledged_by(&self, context: &BrokerContext, standby: u32) -> Option<PhysicalOffset> {
-        let member = self.dledger_member().filter(|it| it.raft().is_running(context.time.steady, MemberId(standby)))?;
-        let links = self.log.progress.sessions().map(|(_, link)| link).filter(|link| link.term == Some(member.term()));
-        let newest = links.filter(|link| dledger_member_id(link.replica) == Some(MemberId(standby))).last()?;
-        Some(newest.acknowledged)
-    }
-
     /// Runs in every turn, and so at least once per heartbeat.
     pub(crate) fn measure_standby_lags(&mut self, context: &BrokerContext) {
         let standbys = if context.is_slave() { &[][..] } else { &context.config.standbys };
         self.standby.lags.retain(|member, _| standbys.contains(member));
         let now = context.time.steady;
         for member in standbys {
-            let acknowledged = self.acknowledged_by(context, *member);
+            let acknowledged = self.acknowledged_by(context, MemberId(*member));
             let clock = self.standby.lags.entry(*member).or_insert_with(|| LagClock::new(now));
             clock.observe(now, context.view.log_range().1, acknowledged);
         }
@@ -54,7 +44,7 @@ impl HaState {
     /// Returns an entry for each standby if this broker is the leader, and otherwise none.
     pub(crate) fn standby_lags(&self, context: &BrokerContext) -> Vec<StandbyLag> {
         let report = |(member, clock): (&u32, &LagClock)| {
-            let acknowledged = self.acknowledged_by(context, *member);
+            let acknowledged = self.acknowledged_by(context, MemberId(*member));
             let is_complete = acknowledged >= Some(context.view.log_range().1);
             Some(StandbyLag {
                 member: *member,
