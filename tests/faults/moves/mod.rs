@@ -189,6 +189,18 @@ async fn a_dledger_leader_moves() -> TestResult<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_a_dledger_group_is_healthy_while_a_dropped_follower_still_runs() -> TestResult<()> {
+    let (cluster, witness) = group_with_new_voter().await?;
+    let old = Moved::Slave.node(&cluster, 3);
+    let remaining = members_without(old);
+    reload_members(&cluster, &remaining, &remaining, "");
+    cluster.await_health(4);
+    remove_replica(&cluster.hosts[old]);
+    assert_replicas_on(&cluster, &remaining);
+    witness.assert_nothing_lost(&cluster).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_a_dledger_move_completes_although_every_member_got_the_list_as_a_follower() -> TestResult<()> {
     let (cluster, witness) = group_with_new_voter().await?;
     let leader = cluster.master();
