@@ -80,8 +80,10 @@ impl HaState {
         })
     }
 
-    /// Returns how much of the log a follower has, if it is connected. It must have a link and respond to heartbeats:
-    /// a cut link stays open for a while, and the last response of a stopped follower counts for an election timeout.
+    /// Returns how much of the log a follower has, if it has an open link and responds to heartbeats.
+    ///
+    /// Neither sign is enough alone. A cut link stays open for a while, and Raft counts a stopped follower as running
+    /// for one more election timeout.
     fn acknowledged_by(&self, context: &BrokerContext, follower: MemberId) -> Option<PhysicalOffset> {
         let member = self.dledger_member().filter(|it| it.raft().is_running(context.time.steady, follower))?;
         let links = self.log.progress.sessions().map(|(_, link)| link).filter(|link| link.term == Some(member.term()));
